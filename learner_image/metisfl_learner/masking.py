@@ -158,13 +158,6 @@ class UpdateMasker:
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:
         if report.batches < 1:
             raise SecureAggregationError("an update without a batch of training hides nobody in the sum")
-        if report.examples > largest > 1:
-            self._log.warning(
-                "train() reports %d examples, and no learner's train_examples is above %d: the update counts as %d",
-                report.examples,
-                largest,
-                largest,
-            )
         weight = relative_weight(report.examples, largest)
         if self._terms.HasField("local_momentum"):
             weight /= accumulated_steps(report.batches, self._terms.local_momentum)

@@ -48,15 +48,20 @@ class KeyExchange:
         self._emit = emit
         self._step_at = now
         self._keys: dict[TaskId, Announcement] = {}
+        self._announced: set[bytes] = set()
+        """Every public key that was taken."""
         self._positions: dict[TaskId, int] = {}
         self._shares: dict[int, Mapping[int, bytes]] = {}
         """Encrypted, by sender and recipient."""
 
     def take(self, message: m.Exchanged) -> None:
-        """Repeated and late messages are ignored."""
+        """Repeated and late messages are ignored, and so are keys that are not new: no roster may have one twice."""
         match message:
             case m.KeysAnnounced(task, keys) if self.roster is None:
-                self._keys[task] = keys
+                new = {keys.encryption_key, keys.mask_key} - self._announced
+                if len(new) == 2:
+                    self._announced |= new
+                    self._keys[task] = keys
             case m.SecretsShared(task, shares) if self.shared is None and task in self._positions:
                 self._shares.setdefault(self._positions[task], shares)
             case _:
@@ -91,6 +96,13 @@ class KeyExchange:
             return True
         position = self._positions.get(task)
         return position is not None and (self.shared is None or position in self.shared)
+
+    def can_open(self, delivered: Collection[TaskId]) -> bool:
+        """Whether the masks could be removed from the sum of these tasks' updates."""
+        if self.roster is None or self.shared is None:
+            return False
+        contributors = {position for position in self.shared if self.tasks[position] in delivered}
+        return self.roster.graph.can_unmask(contributors, self.shared) and self.roster.graph.connects(contributors)
 
     def _fix_roster(self, ready: Collection[TaskId]) -> None:
         # In random order, because it determines the neighbours (`graph`).

@@ -18,8 +18,11 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.protocols.protocol import AskAgain, RoundProtocol
 from metisfl_controller.rounds.round_training import RoundTraining
 from metisfl_controller.rounds.tasks import Kind, TaskId
-from metisfl_controller.rounds.training import BeginAgain, Step
+from metisfl_controller.rounds.training import BeginAgain, Close, GiveUp, Step
 from metisfl_controller.rounds.training_report import TrainingReport
+
+_GROWTH = 2
+"""A learner that reports more examples than it announced may report this many times more in the next round."""
 
 
 class MaskedTraining(RoundTraining):
@@ -32,7 +35,9 @@ class MaskedTraining(RoundTraining):
         self._exchange: KeyExchange | None = None
         self._reports: dict[TaskId, TrainingReport] = {}
         self._without_keys: set[str] = set()
-        """Learners that were restarted after the exchange: they cannot deliver in this attempt."""
+        """Learners that missed the exchange, or were restarted after it: they cannot deliver in this attempt."""
+        self._reported_examples: dict[str, int] = {}
+        """From each learner's last report. Some learners, such as Flower's clients, know it only after training."""
         self._sessions = 0
         """Number of key exchanges that were started. Each has its own tasks."""
         self._attempts = 0
@@ -74,13 +79,50 @@ class MaskedTraining(RoundTraining):
         assert self._exchange is not None
         if self._exchange.shared is None:
             self._advance_exchange(self._open, self._exchange, now)
+        if self._exchange.failed and self._open.having(Standing.FAILED):
+            return self._exchange_refused(self._open)
         if self._exchange.failed or self._needs_who_has_no_keys(self._open):
-            self.give_up(self._open.attempt - 1)
-            return BeginAgain()
-        return super().next_step(now, last=last)
+            return self._exchange_again(self._open)
+        step = super().next_step(now, last=last)
+        if not isinstance(step, Close):
+            return step
+        if not self._exchange.can_open(self._reports):
+            # In a sparse graph, this depends on who has delivered, and not only on how many.
+            self._open.min_updates = self._open.done + 1
+            return super().next_step(now, last=last)
+        if max(map(self._plan.weigh, self._reports.values())) > self._exchange.largest_examples:
+            return self._weigh_again(self._open, now)
+        return step
+
+    def _exchange_again(self, open_round: OpenRound) -> Step:
+        """New keys within the same attempt. Learners keep what they have trained."""
+        self.give_up(open_round.attempt - 1)
+        return BeginAgain()
+
+    def _exchange_refused(self, open_round: OpenRound) -> Step:
+        """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
+        if open_round.attempt >= self._plan.max_attempts:
+            return GiveUp(
+                "QuorumNotReached",
+                f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
+                f"({open_round.failures})",
+            )
+        self.give_up(open_round.attempt)
+        return BeginAgain()
+
+    def _weigh_again(self, open_round: OpenRound, now: float) -> Step:
+        """No weight is above 1, so an update of more examples than expected counts too little in this sum."""
+        self._emit(
+            m.LogWarning(
+                f"round {open_round.number}: learners report more examples than their train_examples, so updates are "
+                "weighed, masked and sent again; set train_examples to avoid that"
+            )
+        )
+        open_round.deadline_at = now + self._plan.round_deadline
+        return self._exchange_again(open_round)
 
     def _needs_who_has_no_keys(self, open_round: OpenRound) -> bool:
-        """Whether a quorum is out of reach without the learners that were restarted."""
+        """Whether a quorum is out of reach without the learners that have no keys."""
         if not self._without_keys:
             return False
         may_deliver = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)} - self._without_keys
@@ -97,6 +139,7 @@ class MaskedTraining(RoundTraining):
 
     def _exclude(self, open_round: OpenRound, task: TaskId, why: str) -> None:
         open_round.stands(task.learner, Standing.EXCLUDED, why)
+        self._without_keys.add(task.learner)
         self._learners.discard(task, why)
 
     def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
@@ -123,7 +166,8 @@ class MaskedTraining(RoundTraining):
         participant = self._open.participants.get(learner) if self._open else None
         if self._open is None or self._exchange is None or participant is None:
             return False
-        if str(participant.task) not in self._learners.ready[learner].tasks and self._exchange.roster is not None:
+        restarted = str(participant.task) not in self._learners.ready[learner].tasks
+        if self._exchange.roster is not None and (restarted or not self._exchange.takes_part(participant.task)):
             if participant.standing is not Standing.DONE:
                 self.lost(learner)
                 self._without_keys.add(learner)
@@ -132,6 +176,7 @@ class MaskedTraining(RoundTraining):
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         self._reports[task] = report
+        self._reported_examples[task.learner] = report.examples
         super().delivered(task, report, now)
 
     def _weigh(self, report: TrainingReport) -> float:
@@ -141,7 +186,9 @@ class MaskedTraining(RoundTraining):
 
     def _largest_examples(self, tasks: Collection[TaskId]) -> int:
         """The number of examples with weight 1. With weighting Participants, this is 1."""
-        sizes = (self._learners.selector.examples(task.learner) for task in tasks)
+        announced = self._learners.selector.examples
+        sizes = [announced(task.learner) for task in tasks]
+        sizes += [_GROWTH * size for learner, size in self._reported_examples.items() if size > announced(learner)]
         return max(1, *(int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes))
 
     def _assign(self, open_round: OpenRound, learner: str) -> None:

@@ -14,7 +14,7 @@ from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_initial_model import saved
-from tests.integration.sending.test_sending import Network, Site, TiedSite, assert_same, client_of, kind, run
+from tests.integration.sending.test_sending import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
 from tests.kernels import compile_once
 from tests.unit.secure_aggregation.sessions import identities
 
@@ -33,8 +33,9 @@ Partial = kind(Site, send=("middle.*", "head.*"))
         (Partial, {"aggregation": {"rule": "FedStride"}}),
         (Partial, {"aggregation": {"rule": "FedAvg", "serverOptimizer": {"type": "Momentum", "momentum": "0.5"}}}),
         (TiedSite, {"transport": {"compression": {"type": "Zstd"}}}),
+        (Partial, {"training": {**TRAINING, "proximalMu": "0.5"}}),
     ],
-    ids=["frozen and personal tensors", "server optimiser", "tied tensors"],
+    ids=["frozen and personal tensors", "server optimiser", "tied tensors", "FedProx"],
 )
 async def test_the_model_is_that_of_updates_in_the_clear(tmp_path: Path, learner: Any, spec: dict[str, Any]) -> None:
     masked, rounds = await run(tmp_path / "masked", learner, sites=3, **spec, **MASKS)
@@ -72,6 +73,30 @@ async def test_a_model_larger_than_the_memory_budget(tmp_path: Path, budget: str
     published, _ = await run(tmp_path, Large, rounds=1, sites=3, controller={"memoryBudget": budget}, **MASKS)
     mean = np.average([change(site).astype(np.float64) for site in range(3)], axis=0, weights=[10, 20, 30])
     assert np.abs(published["w"] - mean).max() < 1e-6
+
+
+async def test_learners_that_know_their_examples_only_after_training_are_weighted_by_them(tmp_path: Path) -> None:
+    trained = []
+
+    class Unannounced(Large):
+        def __init__(self, context: LearnerContext) -> None:
+            super().__init__(context)
+            self.examples, self.train_examples = self.train_examples, 1
+
+        def train(self, weights: Any, task: Any) -> TrainingResult:
+            trained.append(self.examples)
+            return TrainingResult({"w": weights["w"] + self.change}, self.examples)
+
+    published, _ = await run(tmp_path, Unannounced, rounds=1, sites=3, **MASKS)
+    mean = np.average([change(site).astype(np.float64) for site in range(3)], axis=0, weights=[10, 20, 30])
+    assert np.abs(published["w"] - mean).max() < 1e-6
+    assert sorted(trained) == [10, 20, 30], "nobody trains twice"
+
+
+async def test_semi_synchronous_rounds_give_the_weighted_mean(tmp_path: Path) -> None:
+    published, _ = await run(tmp_path, Large, sites=3, protocol={"type": "SemiSynchronous"}, training={}, **MASKS)
+    mean = np.average([change(site).astype(np.float64) for site in range(3)], axis=0, weights=[10, 20, 30])
+    assert np.abs(published["w"] - 2 * mean).max() < 1e-6
 
 
 async def test_a_given_model_and_the_sites_own_figures(tmp_path: Path) -> None:
@@ -115,7 +140,7 @@ async def test_a_learner_with_an_identity_key_takes_part_with_those_it_knows_onl
     async with controller(tmp_path / "clear", federation(3, 1)) as addresses:
         with pytest.raises(FatalError, match="the federation does not mask updates"):
             await learn(addresses["grpc"], 0, Partial, tmp_path / "learners", identities=known[0])
-    spec = federation(3, 1, **MASKS, protocol={"synchronous": {"roundDeadlineSeconds": 5}})
+    spec = federation(3, 1, **MASKS)
     async with controller(tmp_path / "masked", spec) as addresses, client_of(addresses) as client:
         async with asyncio.TaskGroup() as group:
             for site, own in enumerate((*known[:2], None)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any
 
@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.graph import LARGEST_COMPLETE
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl.secure_aggregation.masks import apply_masks
@@ -40,6 +41,10 @@ class SimulatedLearner:
     alive: bool = True
     running: str = ""
     answers_wrongly: bool = False
+    refuses: str = ""
+    """Why it takes no roster."""
+    examples: int = 10
+    """In its reports. It announces ten."""
     identities: Identities | None = None
     sessions: dict[str, LearnerSession] = field(default_factory=dict)
     uploads: dict[str, np.ndarray] = field(default_factory=dict)
@@ -54,7 +59,7 @@ class SimulatedLearner:
             case m.Dispatch() if task.kind is Kind.EVALUATE:
                 return [m.TaskFailed(task)]
             case m.Dispatch(resend=True):
-                return [m.UpdateVerified(task, m.TrainingReport(10, 1))] if str(task) in self.uploads else []
+                return [m.UpdateVerified(task, m.TrainingReport(self.examples, 1))] if str(task) in self.uploads else []
             case m.Dispatch():
                 self.running = str(task)
                 self.sessions = {str(task): self.sessions.get(str(task)) or LearnerSession(self.identities)}
@@ -63,6 +68,8 @@ class SimulatedLearner:
         if session is None:
             return [m.TaskFailed(task, "the keys are gone")]
         match command:
+            case m.TellRoster() if self.refuses:
+                return [m.TaskFailed(task, self.refuses)]
             case m.TellRoster(_, roster, position):
                 if str(task) not in self.shared:
                     self.shared[str(task)] = m.SecretsShared(task, session.share(roster, position))
@@ -73,7 +80,7 @@ class SimulatedLearner:
                 session.accept(shares)
                 self.uploads = {str(task): update(self.name, task.base_version)}
                 session.mask(self.uploads[str(task)])
-                return [m.UpdateVerified(task, m.TrainingReport(10, 1))]
+                return [m.UpdateVerified(task, m.TrainingReport(self.examples, 1))]
             case m.AskForShares(_, contributors, confirmations) if self.identities and not confirmations:
                 return [m.ContributorsConfirmed(task, session.confirm(contributors, ""))]
             case m.AskForShares(_, contributors, confirmations):
@@ -92,6 +99,9 @@ class Simulation:
     quorum_percent: int = 50
     identities: Sequence[Identities | None] = ()
     """Of each learner."""
+    over_select: int = 0
+    away: set[str] = field(default_factory=set)
+    """Learners that do not return by themselves."""
     now: float = 0.0
     version: int | None = None
     stored: m.MaskedSum | None = None
@@ -126,6 +136,7 @@ class Simulation:
             min_updates=self.min_contributors,
             min_contributors=self.min_contributors,
             max_attempts=10,
+            over_select=self.over_select,
         )
         self.machine = Machine(plan, "uid", self.incarnation, resumed, self.now)
         self.total = np.zeros(ELEMENTS, np.uint32) if self.stored is None else self.stored_total.copy()
@@ -165,7 +176,7 @@ class Simulation:
             self.now += 5.0
             self.tell(m.Tick())
             for site in self.sites.values():
-                if not site.alive:
+                if not site.alive and site.name not in self.away:
                     self.returns(site)
 
     def execute(self, command: Any) -> None:
@@ -210,7 +221,7 @@ class Simulation:
         match command:
             case m.TellRoster(task, roster, position):
                 self.places[task] = roster.session, position
-            case m.PassShares(task, shares):
+            case m.PassShares(task, shares) if self.learners <= LARGEST_COMPLETE:
                 session, position = self.places[task]
                 sharing = {*shares, position}
                 assert self.shared.setdefault(session, sharing) == sharing, "all hear of the same learners, for ever"
@@ -408,3 +419,65 @@ def test_a_task_of_another_learner_opens_nothing() -> None:
     f.tell(m.KeysAnnounced(task, LearnerSession().announcement))
     f.tell(m.SharesOpened(task, {0: bytes(66)}))
     assert f.run().complete
+
+
+@pytest.mark.parametrize(("quorum_percent", "contributors"), [(50, 4), (100, 5)])
+def test_a_learner_that_returns_after_the_exchange_is_not_waited_for(quorum_percent: int, contributors: int) -> None:
+    """It still has its task, but the others have no masks with it."""
+    steps = [m.TellRoster, m.PassShares]
+
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if steps and isinstance(command, steps[0]):
+            if steps.pop(0) is m.TellRoster:
+                f.sites["a-0"].alive = False
+                f.tell(m.LearnerLost("a-0"))
+            else:
+                f.returns(f.sites["a-0"])
+
+    f = Simulation(5, fault, quorum_percent=quorum_percent)
+    while not f.commits and f.end is None:
+        f.step()
+    assert len(f.commits[0].contributors) == contributors
+    assert f.now <= 10.0, "of a deadline of 100 s"
+
+
+@pytest.mark.parametrize("owner", ["a-0", "a-4"], ids=["of another learner", "its own"])
+def test_a_learner_that_announces_a_key_a_second_time_is_left_out(owner: str) -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if isinstance(command, m.Dispatch) and command.task.kind is Kind.TRAIN and site.name == "a-4":
+            session = LearnerSession()
+            site.sessions = {str(command.task): session}
+            (other,) = f.sites[owner].sessions.values()
+            session.announcement = replace(session.announcement, mask_key=other.announcement.encryption_key)
+
+    f = Simulation(5, fault)
+    assert f.run().complete
+    assert [commit.lost for commit in f.commits] == [("a-4",)] * ROUNDS
+
+
+def test_an_exchange_that_learners_refuse_counts_as_an_attempt() -> None:
+    f = Simulation(3)
+    f.sites["a-1"].refuses = "an identity key is not known here"
+    end = f.run()
+    assert end.reason == "QuorumNotReached"
+    assert "an identity key is not known here" in end.message
+    assert sum(isinstance(command, m.BeginRound) for command in f.said) == 10
+
+
+def test_a_round_with_a_sparse_graph_stays_open_until_its_masks_can_be_removed() -> None:
+    """Twenty updates are enough for the protocol, but each secret needs 26 shares."""
+    f = Simulation(60, over_select=40)
+    while not f.commits and f.end is None:
+        f.step()
+    (commit,) = f.commits
+    assert commit.attempts == 1
+    assert 26 <= len(commit.contributors) < 40
+
+
+def test_learners_with_more_examples_than_they_announced_get_their_full_weight() -> None:
+    f = Simulation(3)
+    f.sites["a-1"].examples, f.sites["a-2"].examples = 100, 1000
+    assert f.run().complete
+    assert all(command.masked.largest_examples >= 1000 for command in f.said if isinstance(command, m.StoreSum))
+    assert [commit.attempts for commit in f.commits] == [1] * ROUNDS
+    assert sum(isinstance(command, m.BeginRound) for command in f.said) == ROUNDS + 1
