@@ -12,13 +12,15 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
     """Read the stored state into `committed`. Raises StateError."""
     snapshot = await committed.load()
     version = snapshot.latest.version if snapshot.latest else None
+    masked = None if snapshot.outcome else await committed.in_store(committed.store.masked_sum)
     return Resumed(
         version=version,
         started_at=snapshot.started_at,
         ended=snapshot.outcome is not None,
         observed=committed.observed,
         learners=committed.learners,
-        masked=None if snapshot.outcome else await committed.in_store(committed.store.masked_sum),
+        masked=masked if await committed.in_store(committed.store.can_read_masked_sum) else None,
+        unopened=masked.commit if masked else None,
         counted=await _counted(committed, protocol, version),
     )
 

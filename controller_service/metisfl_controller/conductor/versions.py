@@ -173,7 +173,7 @@ class Versions:
         async with self._turn:
             beginning = self.engine.begin(self._rule, await self.serving.base())
         if self.committed.transport.masked:
-            await self.committed.in_store(self.committed.store.forget_masked_sum)
+            await self.committed.in_store(self.committed.store.discard_masked_sum)
         await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
         await beginning
 

@@ -37,10 +37,14 @@ class Learners:
         if remark := self.selector.remark(self.ready):
             self.emit(m.LogWarning(remark))
         chosen = by_number({*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())})
-        for learner in by_number(set(self.ready) - set(chosen)):
+        self.dismiss_others(set(chosen), round)
+        return chosen
+
+    def dismiss_others(self, chosen: Set[str], round: int) -> None:
+        """Tell the ready learners that take no part in this round to wait, and to discard their earlier results."""
+        for learner in by_number(self.ready.keys() - chosen):
             self.discard_others(None, self.take_reported(learner))
             self.emit(m.Wait(learner, f"not selected for round {round}"))
-        return chosen
 
     def task(self, kind: Kind, version: int, learner: str, attempt: int) -> TaskId:
         return TaskId(self._federation, self._incarnation, kind, version, learner, attempt)

@@ -64,6 +64,8 @@ class Machine:
         """Rounds on request: the one under way."""
         if resumed.masked is not None:
             self._opening = Opening(resumed.masked, self.ready, self._out.append, now)
+        elif resumed.unopened is not None and isinstance(self._training, MaskedTraining):
+            self._training.repeat(resumed.unopened)
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
         self._early: dict[str, EvaluationReport] = {}
@@ -351,8 +353,8 @@ class Machine:
         if commit.attempts >= self.plan.max_attempts:
             self._fail_round("SecureAggregationFailed", message)
         else:
-            self._out.append(m.LogWarning(f"{message}; the round begins again"))
-            self._training.give_up(commit.attempts)
+            self._out.append(m.LogWarning(f"{message}; the round begins again with the same contributors"))
+            self._training.repeat(commit)
             self.phase = Phase.BETWEEN
 
     def _judge(self, settled_evaluation: SettledEvaluation | None) -> bool:

@@ -12,7 +12,7 @@ from metisfl.secure_aggregation.weights import relative_weight
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.evaluation import EvaluationReport
 from metisfl_controller.rounds.key_exchange import KeyExchange
-from metisfl_controller.rounds.learners import Learners
+from metisfl_controller.rounds.learners import Learners, by_number
 from metisfl_controller.rounds.participation import OpenRound, Standing
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.protocols.protocol import AskAgain, RoundProtocol
@@ -44,17 +44,34 @@ class MaskedTraining(RoundTraining):
         """Number of attempts at the round that is about to start again."""
         self._given_up: OpenRound | None = None
         """The last attempt, if this controller made it."""
+        self._required: frozenset[str] = frozenset()
+        """The contributors of an earlier sum of this round, if there was one. See `repeat`."""
 
     # ---- a round's course
 
-    def give_up(self, attempts: int) -> None:
+    def repeat(self, unopened: m.CommitRound) -> None:
+        """This sum could not be opened. The round has to start again, with exactly the same contributors.
+
+        Their shares may arrive late, or may have reached an earlier controller, so the sum can still become known.
+        Training is repeatable: a second sum of other learners would differ from it by single updates.
+        """
+        self._required = frozenset(unopened.contributors)
+        self._give_up(unopened.attempts)
+
+    def _give_up(self, attempts: int) -> None:
         """This number of attempts at the round has failed. It has to start again, with new keys."""
         self._attempts, self._given_up = attempts, self.round
         self.round, self._closed = None, True
 
     def committed(self, version: int) -> None:
         super().committed(version)
-        self._attempts, self._given_up = 0, None
+        self._attempts, self._given_up, self._required = 0, None, frozenset()
+
+    def _choose(self, number: int) -> list[str]:
+        if not self._required:
+            return super()._choose(number)
+        self._learners.dismiss_others(self._required, number)
+        return by_number(self._required.intersection(self._learners.ready))
 
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
@@ -72,6 +89,10 @@ class MaskedTraining(RoundTraining):
         session = self._learners.task(Kind.TRAIN, version, "all", self._sessions)
         self._exchange = KeyExchange(str(session), self._plan.min_contributors, self._largest_examples, self._emit, now)
         self._reports, self._without_keys = {}, set()
+        opened.min_updates = max(opened.min_updates, len(self._required))
+        for learner in self._required - chosen:
+            opened.assign(self._learners.task(Kind.TRAIN, version, learner, self._sessions))
+            opened.stands(learner, Standing.LOST)
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
@@ -84,6 +105,9 @@ class MaskedTraining(RoundTraining):
         if self._exchange.failed or self._needs_who_has_no_keys(self._open):
             return self._exchange_again(self._open)
         step = super().next_step(now, last=last)
+        if isinstance(step, GiveUp) and self._required:
+            why = "an earlier sum of this round could not be opened, and only the same contributors may repeat it"
+            return GiveUp(step.reason, f"{step.message}; {why}")
         if not isinstance(step, Close):
             return step
         if not self._exchange.can_open(self._reports):
@@ -96,7 +120,7 @@ class MaskedTraining(RoundTraining):
 
     def _exchange_again(self, open_round: OpenRound) -> Step:
         """New keys within the same attempt. Learners keep what they have trained."""
-        self.give_up(open_round.attempt - 1)
+        self._give_up(open_round.attempt - 1)
         return BeginAgain()
 
     def _exchange_refused(self, open_round: OpenRound) -> Step:
@@ -107,7 +131,7 @@ class MaskedTraining(RoundTraining):
                 f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
                 f"({open_round.failures})",
             )
-        self.give_up(open_round.attempt)
+        self._give_up(open_round.attempt)
         return BeginAgain()
 
     def _weigh_again(self, open_round: OpenRound, now: float) -> Step:
@@ -143,7 +167,7 @@ class MaskedTraining(RoundTraining):
         self._learners.discard(task, why)
 
     def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
-        self.give_up(open_round.attempt)
+        self._give_up(open_round.attempt)
         return BeginAgain()
 
     def _closing(self, closed: OpenRound) -> m.Command:

@@ -1,7 +1,7 @@
 """Opens a masked sum: asks its contributors for the shares that remove the masks.
 
 The sum is on disk by then, so a controller that starts again goes on here. Learners answer for one set of contributors
-only: if too few do, the sum is worthless, and the round begins again.
+only: if too few do, the round begins again with the same contributors.
 
 Learners with identity keys first confirm the contributors to each other.
 """

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from metisfl_controller.rounds.messages import MaskedSum
+from metisfl_controller.rounds.messages import CommitRound, MaskedSum
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.selection.selector import History
 from metisfl_controller.rounds.tasks import TaskId
@@ -50,6 +50,9 @@ class Resumed:
 
     masked: MaskedSum | None = None
     """Secure aggregation: the newest round's sum, which has not been opened."""
+
+    unopened: CommitRound | None = None
+    """Secure aggregation: who is in that sum. This is also known after the sum was discarded to repeat the round."""
 
     request: Request | None = None
     """Rounds on request: the last one, if its model was committed."""

@@ -79,13 +79,16 @@ class RoundTraining:
         self._plan = self._protocol.plan = plan
 
     def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
-        """The participants are the selected learners, and those that are still working on the previous round."""
-        chosen = self._learners.choose(version + 1, self._plan.over_select, also=self._late.keys())
+        chosen = self._choose(version + 1)
         self.round = self._open_round(version, set(chosen), reports, now)
         self._closed = False
         self._emit(m.BeginRound(self.round.number))
         for learner in chosen:
             self._assign(self.round, learner)
+
+    def _choose(self, number: int) -> list[str]:
+        """The participants are the selected learners, and those that are still working on the previous round."""
+        return self._learners.choose(number, self._plan.over_select, also=self._late.keys())
 
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float

@@ -2,7 +2,8 @@
 version is committed.
 
 It is durable before any learner is asked for shares. A restarted controller continues with the same contributors,
-because learners only answer for one set of them.
+because learners only answer for one set of them. If the round is repeated, the sum is discarded, but its row stays,
+without a checksum: it says who may repeat the round.
 """
 
 from __future__ import annotations
@@ -40,23 +41,32 @@ class MaskedSums:
         )
 
     def read(self) -> MaskedSum | None:
-        """The sum whose masks were being removed when the controller stopped."""
+        """The description of the last sum that is in no version."""
         row = self._database.execute("SELECT description FROM masked_sums").fetchone()
-        return _read(json.loads(row[0])) if row and self._path.exists() else None
+        return _read(json.loads(row[0])) if row else None
+
+    def has_content(self) -> bool:
+        """Whether the sum itself is there, and not only its description."""
+        row = self._database.execute("SELECT 1 FROM masked_sums WHERE sha256 != ''").fetchone()
+        return row is not None and self._path.exists()
 
     def read_content(self, allocate: Allocate = aligned_zeros) -> Buffer:
         """The sum itself. Raises OSError or ValueError."""
         (sha256,) = self._database.execute("SELECT sha256 FROM masked_sums").fetchone()
         return read_buffers(self._path, sha256, allocate)["sum"]
 
+    def discard_content(self) -> None:
+        """Keep the description only. `clean` removes the file."""
+        self._database.execute("UPDATE masked_sums SET sha256 = ''")
+
     def forget(self) -> None:
         """Part of the transaction that commits its version. `clean` removes the file."""
         self._database.execute("DELETE FROM masked_sums")
 
     def clean(self) -> None:
-        """Remove a file without a row."""
+        """Remove a file that no row names."""
         self._path.with_suffix(".tmp").unlink(missing_ok=True)
-        if self._database.execute("SELECT count(*) FROM masked_sums").fetchone()[0] == 0:
+        if not self.has_content():
             self._path.unlink(missing_ok=True)
 
 

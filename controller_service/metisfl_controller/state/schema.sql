@@ -92,7 +92,8 @@ CREATE TABLE IF NOT EXISTS release (
   name TEXT NOT NULL
 );
 
--- Secure aggregation: the sum whose masks are being removed. It is stored in a separate file.
+-- Secure aggregation: the sum whose masks are being removed. It is stored in a separate file. sha256 is empty if that
+-- was discarded to repeat the round.
 CREATE TABLE IF NOT EXISTS masked_sums (
   id          INTEGER PRIMARY KEY CHECK (id = 1),
   sha256      TEXT NOT NULL,

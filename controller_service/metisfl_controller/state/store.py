@@ -240,9 +240,12 @@ class Store:
             raise StateError(f"{what} cannot be read: {error}; {RESTORE}") from error
 
     def masked_sum(self) -> MaskedSum | None:
-        """The sum that was being opened, if its round comes next."""
+        """The sum that was being opened, if its round comes next. Its content may have been discarded."""
         masked, latest = self._masked_sums.read(), self._one("SELECT max(version) FROM versions")
         return masked if masked and latest and latest[0] == masked.commit.number - 1 else None
+
+    def can_read_masked_sum(self) -> bool:
+        return self._masked_sums.has_content()
 
     def read_masked_sum(self, allocate: Allocate = aligned_zeros) -> Buffer:
         """Its content. Raises StateError."""
@@ -324,9 +327,9 @@ class Store:
         if self._checkpoints:
             self._masked_sums.write(masked, content)
 
-    def forget_masked_sum(self) -> None:
-        """Its round begins again."""
-        self._masked_sums.forget()
+    def discard_masked_sum(self) -> None:
+        """Its round begins again. Who contributed to it stays known until the round is committed."""
+        self._masked_sums.discard_content()
         self._masked_sums.clean()
 
     def record_start(self, started_at: float) -> None:

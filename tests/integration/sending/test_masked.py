@@ -10,9 +10,11 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
-from tests.integration.in_process import controller, federation, learn
+from metisfl_learner.masking import UpdateMasker
+from tests.integration.in_process import SECONDS, controller, federation, learn
 from tests.integration.sending.test_initial_model import saved
 from tests.integration.sending.test_sending import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
 from tests.kernels import compile_once
@@ -97,6 +99,36 @@ async def test_semi_synchronous_rounds_give_the_weighted_mean(tmp_path: Path) ->
     published, _ = await run(tmp_path, Large, sites=3, protocol={"type": "SemiSynchronous"}, training={}, **MASKS)
     mean = np.average([change(site).astype(np.float64) for site in range(3)], axis=0, weights=[10, 20, 30])
     assert np.abs(published["w"] - 2 * mean).max() < 1e-6
+
+
+async def test_a_restarted_controller_knows_who_may_repeat_a_round(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Four learners were asked to open their sum. A sum of three of them would reveal the update of the fourth."""
+    take, asked = UpdateMasker.take, set()
+
+    def fail_to_open_and_fall_silent(masker: UpdateMasker, task_id: str, step: pb.MaskingStep) -> Any:
+        if step.HasField("contributors"):
+            asked.add(masker)
+            raise SecureAggregationError("the keys are gone")
+        return None if masker in asked else take(masker, task_id, step)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(UpdateMasker, "take", fail_to_open_and_fall_silent)
+        async with controller(tmp_path, federation(4, 1, **MASKS)) as addresses, asyncio.TaskGroup() as group:
+            sites = [group.create_task(learn(addresses["grpc"], site, Large, tmp_path)) for site in range(4)]
+            async with asyncio.timeout(SECONDS):
+                while not asked or (tmp_path / "state" / "masked-sum.safetensors").exists():  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+            for site in sites:
+                site.cancel()
+    spec = federation(3, 1, **MASKS, protocol={"synchronous": {"roundDeadlineSeconds": 1}})
+    async with controller(tmp_path, spec) as addresses, client_of(addresses) as client:
+        await asyncio.gather(*(learn(addresses["grpc"], site, Large, tmp_path) for site in range(3)))
+        status = (await client.get("/v1/federation")).json()
+    assert (status["state"], status["committedRounds"]) == ("Failed", 0)
+    assert "site-3" in status["message"]
+    assert "only the same contributors may repeat it" in status["message"]
 
 
 async def test_a_given_model_and_the_sites_own_figures(tmp_path: Path) -> None:

@@ -105,6 +105,7 @@ class Simulation:
     now: float = 0.0
     version: int | None = None
     stored: m.MaskedSum | None = None
+    unopened: m.CommitRound | None = None
     end: m.End | None = None
     commits: list[m.CommitRound] = field(default_factory=list)
     said: list[Any] = field(default_factory=list)
@@ -126,7 +127,7 @@ class Simulation:
         self.incarnation += 1
         self.queue: deque[Any] = deque()
         self.staged: dict[str, np.ndarray] = {}
-        resumed = Resumed(self.version, masked=self.stored)
+        resumed = Resumed(self.version, masked=self.stored, unopened=self.unopened)
         plan = Plan(
             expected_learners=self.learners,
             min_learners=self.min_contributors,
@@ -190,7 +191,10 @@ class Simulation:
             case m.AdoptInitialModel():
                 self.commit(0)
             case m.StoreSum(masked):
+                first = self.unopened or masked.commit
+                assert masked.commit.contributors == first.contributors, "two sums would differ by single updates"
                 self.stored, self.stored_total = masked, self.total.copy()
+                self.unopened = masked.commit
                 self.tell(m.SumStored(masked))
             case m.CommitRound():
                 try:
@@ -202,7 +206,7 @@ class Simulation:
                 assert np.array_equal(self.total, (expected % 2**32).astype(np.uint32))
                 assert len(command.tasks) >= self.min_contributors
                 self.commits.append(command)
-                self.stored = None
+                self.stored = self.unopened = None
                 self.commit(command.number)
             case m.End():
                 self.end = command
@@ -348,6 +352,42 @@ def test_a_round_is_repeated_only_if_its_first_sum_stays_closed(seed: int) -> No
             assert len(f.answered[session]) < members.graph.threshold
             repeated += 1
     assert repeated
+
+
+def suspended_before_the_commit(f: Simulation) -> None:
+    """All have answered, and then every process ends: whoever recorded the answers has the sum."""
+    while not (f.queue and isinstance(f.queue[0], m.CommitRound)):
+        f.step()
+    f.sites = {name: SimulatedLearner(name, alive=False) for name in f.sites}
+    f.start()
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_sum_that_was_asked_for_is_never_followed_by_one_of_fewer_learners(restarts: bool) -> None:
+    f = Simulation(5)
+    suspended_before_the_commit(f)
+    f.away = {"a-4"}
+    while f.stored is not None:
+        f.step()
+    f.restarts = restarts
+    end = f.run()
+    assert end.reason == "QuorumNotReached"
+    assert "missing: a-4" in end.message
+    assert "the same contributors" in end.message
+    assert f.commits == []
+
+
+def test_a_repeated_round_waits_for_its_contributors_and_takes_no_others() -> None:
+    f = Simulation(5, away={"a-0"})
+    f.dies(f.sites["a-0"])
+    suspended_before_the_commit(f)
+    f.away, until = {"a-4"}, f.now + 250
+    while f.now < until:
+        f.step()
+    f.away = set()
+    assert f.run().complete
+    assert f.commits[0].contributors == ("a-1", "a-2", "a-3", "a-4")
+    assert len(f.commits[1].contributors) == 5
 
 
 @pytest.mark.parametrize("seed", range(50))
