@@ -83,11 +83,17 @@ class UpdateEncoder:
 
     def trained(self, task_id: str, model: Buffer, base: Buffer, change: Buffer | None = None) -> Content:
         """The result of training from `base` to `model`, with the `change` of the control variate if there is one.
-        Raises DivergedError if the codec cannot represent the changes."""
+        Raises DivergedError if the codec cannot represent the changes.
+
+        With secure aggregation, the update overwrites `model`, and is only for `masking` to read.
+        """
         further = () if change is None else (change,)
         encoding = self._uploads.model
         if not encoding.updates:
             return Content.of(pb.UPLOAD_KIND_MODEL, self._uploads, model, *further)
+        if self.transport.masked:
+            # These bytes are never sent, so they need no checksum. Quantisation finds values that are not finite.
+            return Content(pb.UPLOAD_KIND_UPDATE, self._uploads, (encoding.encode(model, into=model, base=base),), ())
         if self._feedback is not None:
             content = self._feedback.encode(task_id, encoding, model, base)
         else:

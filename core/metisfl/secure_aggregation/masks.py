@@ -14,7 +14,7 @@ import numpy as np
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
-PIECE = 1 << 17
+PIECE = 1 << 18
 """Number of elements. With fewer, threads wait too often for Python's interpreter lock; with more, pieces do not fit in
 the processor's cache."""
 

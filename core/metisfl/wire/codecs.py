@@ -130,7 +130,8 @@ class Encoding:
         """The section for a model, or, with `base`, for the update model − base (whole values where none `differs`).
 
         `model` and `base` are flat buffers of the layout; `into` has at least `nbytes` bytes, and its padding is left
-        as it is. Without `into`, Float32 returns a `model` itself; all else is a new buffer.
+        as it is. Without `into`, Float32 returns a `model` itself; all else is a new buffer. With Float32, `into` may
+        be `model`.
         """
         if into is None:
             if self.codec is Codec.FLOAT32 and base is None:

@@ -73,9 +73,9 @@ def to_raw(source: Floats, out: Array) -> None:
     if source.base is None:
         out[...] = source.model
         return
-    for tile, values in source.wide_tiles():
-        with np.errstate(over="ignore"):
-            out[tile] = values
+    # NumPy subtracts 16-bit floats in float32, as `wide_tiles` does.
+    with np.errstate(over="ignore", invalid="ignore"):
+        np.subtract(source.model, source.base, out=out)
 
 
 def to_bfloat16(source: Floats, halves: NDArray[np.uint16]) -> None:

@@ -89,7 +89,7 @@ async def masked_uploads(spec: Any, lost: set[int]) -> tuple[list[Buffer], list[
     contents = []
     for k in contributors:
         report = pb.TrainingReport(examples=EXAMPLES[k], batches=STEPS[k])
-        result = Result("t", 0, 1, encoder.trained("t", TRAINED[k], BASE), report)
+        result = Result("t", 0, 1, encoder.trained("t", TRAINED[k].copy(), BASE), report)
         sent = await maskers[k].masked(result, encoder)
         again = await maskers[k].masked(result, encoder)
         assert again.content is sent.content, "what is sent again has the same bytes"
@@ -195,6 +195,6 @@ def test_a_learner_without_the_keys_masks_nothing() -> None:
     masker = UpdateMasker(secure_aggregation_of(spec), 1, logger("test"))
     with pytest.raises(SecureAggregationError, match="keys are gone"):
         masker.take("t", pb.MaskingStep(contributors=pb.Contributors(positions=[0, 1, 2])))
-    result = Result("t", 0, 1, encoder.trained("t", TRAINED[0], BASE), pb.TrainingReport(examples=10, batches=1))
+    result = Result("t", 0, 1, encoder.trained("t", TRAINED[0].copy(), BASE), pb.TrainingReport(examples=10, batches=1))
     with pytest.raises(SecureAggregationError, match="no keys"):
         asyncio.run(masker.masked(result, encoder))
