@@ -62,6 +62,11 @@ def describe(learner: Learner, weights: Weights, evaluator: bool = False) -> Des
     )
 
 
+def copy_of(source: str, weights: Weights) -> Weights:
+    """Arrays that share no memory with the learner's model. Raises LearnerError."""
+    return {name: array.copy() for name, array in _arrays(source, weights).items()}
+
+
 def frozen_arrays(learner: Learner) -> dict[str, np.ndarray[Any, Any]]:
     """The tensors that never change. Tied tensors are only included once. Raises LearnerError."""
     return frozen.without(learner.ties, _arrays("frozen_weights()", learner.frozen_weights()))

@@ -56,6 +56,9 @@ class PreparedLearner:
     state_dir: Path | None = None
     without_ties: bool = False
     """Whether this federation sends tied tensors only once."""
+    untrained: Weights | None = None
+    """With secure aggregation: the initial weights. They are sent in the clear, and after training most learners'
+    `initial_weights` returns the trained ones."""
 
     @cached_property
     def layout(self) -> Layout:
@@ -136,6 +139,8 @@ class Result:
     """For an initial model: the tensors that never change."""
     unsent: UnsentTensors = ALL_SENT
     """For an initial model."""
+    trained_from: tuple[str | float, ...] = ()
+    """With identity keys: the model and the settings of the training, which learners confirm to each other."""
 
 
 def prepare(
@@ -153,6 +158,7 @@ def prepare(
         threadpoolctl.threadpool_limits(limits=context.threads)
         weights = _call("initial_weights()", learner.initial_weights)
         description = checks.describe(learner, weights, context.evaluator)
+        untrained = checks.copy_of("initial_weights()", weights) if transport.masked and not context.evaluator else None
         _call("a first try with a few examples", learner.check_one_batch)
         prepared = PreparedLearner(
             learner,
@@ -161,6 +167,7 @@ def prepare(
             context.cancel_seconds,
             lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
             context.state_dir,
+            untrained=untrained,
             threads=context.threads,
         )
         _ = prepared.encoder  # raises now what it cannot encode
@@ -202,7 +209,7 @@ def _baseline(
 
 def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
     """The learner's own initial weights, as version 0. Raises LearnerError."""
-    weights = _call("initial_weights()", prepared.learner.initial_weights)
+    weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
     model = prepared.pack("initial_weights()", weights)
     _, unsent = prepared.description.unsent.agreed(prepared.description.layout, without_ties=prepared.without_ties)
     frozen_content = None

@@ -47,6 +47,8 @@ class _Session:
     roster: pb.Roster | None = None
     content: asyncio.Future[Content] | None = None
     """The content to upload. It is created once, so that repeated uploads have the same bytes."""
+    trained_from: tuple[str | float, ...] = ()
+    """Of the result that was masked."""
 
 
 class UpdateMasker:
@@ -58,8 +60,6 @@ class UpdateMasker:
         """`identities`: if this learner knows the others' identity keys."""
         self._terms = terms
         self._identities = identities
-        self._training: list[Any] = []
-        """What the last result was trained from, and how, as far as that must be the same for all learners."""
         self._threads = threads
         self._log = log
         self._session: _Session | None = None
@@ -104,23 +104,23 @@ class UpdateMasker:
                 return None
         return pb.LearnerMessage(masking=session.reply)
 
-    def begins_training(self, task: pb.Task, model: Buffer, layout: Layout) -> None:
-        """Remember what learners with identity keys confirm to each other. May take a while for a large model."""
+    def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
+        """What learners with identity keys confirm to each other. May take a while for a large model."""
         if self._identities is None:
-            return
+            return ()
         digest = hashlib.sha256(task.frozen_sha256)
         for segment in layout.segments:
             digest.update(segment.of(model).data)
         how = task.training
         # How long each trains may differ; `_weight` sees that it does.
-        self._training = [digest.hexdigest(), how.batch_size, how.learning_rate, how.proximal_mu]
+        return digest.hexdigest(), how.batch_size, how.learning_rate, how.proximal_mu
 
     def _told(self, session: _Session) -> str:
         """Whoever could tell learners different things of this could make the others' updates vanish from a sum."""
         assert session.roster is not None
         terms = self._terms
         weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
-        return json.dumps([*self._training, *weighing])
+        return json.dumps([*session.trained_from, *weighing])
 
     async def masked(self, result: Result, encoder: UpdateEncoder) -> Result:
         """The masked result, when the keys have been exchanged. `encoder`: has created the result. Raises
@@ -130,6 +130,7 @@ class UpdateMasker:
             raise SecureAggregationError(f"there are no keys to mask the result of task {result.task_id}")
         await session.exchanged.wait()
         if session.content is None:
+            session.trained_from = result.trained_from
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
         return replace(result, content=await asyncio.shield(session.content))
 
@@ -140,10 +141,10 @@ class UpdateMasker:
         layout = encoder.downloads.model.layout
         vector = masked_values(section)
         quantisation = Quantisation(self._terms.clipping_range, len(session.roster.members))
-        weight = self._weight(result.report, session.roster.largest_examples) * self._clip(update, layout)
+        weight, factor = self._weight(result.report, session.roster.largest_examples), self._clip(update, layout)
         clipped = 0
         for segment, part in masked_parts(layout):
-            clipped += quantisation.quantise(segment.of(update), weight, vector[part])
+            clipped += quantisation.quantise(segment.of(update), weight, vector[part], factor)
         if clipped:
             self._log.warning(
                 "%d of %d values changed by more than %g and were clipped; to change that, set "

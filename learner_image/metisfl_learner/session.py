@@ -155,6 +155,7 @@ class Session:
                 self._log,
                 share_errors=self._share_errors,
                 share_metrics=self._share_metrics,
+                evaluator=terms.evaluator,
                 masker=self._masker(prepared.threads, terms),
             )
         return self._runner, terms

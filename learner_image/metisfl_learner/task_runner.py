@@ -69,7 +69,7 @@ _PERMANENT = REFUSALS | {grpc.StatusCode.NOT_FOUND, grpc.StatusCode.OUT_OF_RANGE
 
 
 class _RefusedError(Exception):
-    """The controller refuses what this task needs. The message is the controller's."""
+    """The controller refuses what this task needs, or the learner refuses the task."""
 
 
 class _RunningTask:
@@ -101,6 +101,7 @@ class TaskRunner:
         *,
         share_errors: bool,
         share_metrics: bool,
+        evaluator: bool = False,
         masker: UpdateMasker | None = None,
     ) -> None:
         """`masker`: for secure aggregation."""
@@ -114,6 +115,7 @@ class TaskRunner:
         self._log = log
         self._share_errors = share_errors
         self._share_metrics = share_metrics
+        self._evaluator = evaluator
         self._masker = masker
         self._running: _RunningTask | None = None
         self._uploads: dict[str, asyncio.Task[None]] = {}
@@ -288,6 +290,9 @@ class TaskRunner:
 
     async def _execute(self, running: _RunningTask) -> None:
         task, prepared = running.task, self._prepared
+        if self._evaluator and task.kind != pb.TASK_KIND_EVALUATE:
+            # Evaluators have no masks, so a controller could otherwise get an update in the clear.
+            raise _RefusedError("this learner has joined as an evaluator, and sends no models")
         if task.kind == pb.TASK_KIND_INITIALISE:
             self._set_activity(running, pb.ACTIVITY_INITIALISING)
             running.log.info("creating the initial model")
@@ -310,26 +315,32 @@ class TaskRunner:
             evaluation.only_for_means = not self._share_metrics
             self.carry_out(self.tracker.evaluated(evaluation))
         if task.kind == pb.TASK_KIND_TRAIN:
-            self._set_activity(running, pb.ACTIVITY_TRAINING, lambda: running.progress.fraction)
-            if self._masker is not None:
-                await asyncio.to_thread(self._masker.begins_training, task, received.model, prepared.layout)
-            if task.local_baseline:
-                await self._call_learner(
-                    "train", lambda: execution.train_baseline(prepared, task, received, running.progress)
-                )
-            result = await self._call_learner(
-                "train", lambda: execution.train(prepared, task, received, running.progress)
+            await self._train(running, prepared, received)
+
+    async def _train(self, running: _RunningTask, prepared: PreparedLearner, received: ReceivedModel) -> None:
+        task = running.task
+        self._set_activity(running, pb.ACTIVITY_TRAINING, lambda: running.progress.fraction)
+        trained_from: tuple[str | float, ...] = ()
+        if self._masker is not None:
+            trained_from = await asyncio.to_thread(
+                self._masker.describe_training, task, received.model, prepared.layout
             )
-            running.log.info(
-                "trained %d batches of %d examples in %.2f s",
-                result.report.batches,
-                result.report.examples,
-                result.report.seconds,
+        if task.local_baseline:
+            await self._call_learner(
+                "train", lambda: execution.train_baseline(prepared, task, received, running.progress)
             )
-            _note_undefined(running, "train()", result.report.undefined_metrics)
-            if not self._share_metrics:
-                del result.report.metrics[:]
-            self._finish(result)
+        result = await self._call_learner("train", lambda: execution.train(prepared, task, received, running.progress))
+        running.log.info(
+            "trained %d batches of %d examples in %.2f s",
+            result.report.batches,
+            result.report.examples,
+            result.report.seconds,
+        )
+        _note_undefined(running, "train()", result.report.undefined_metrics)
+        if not self._share_metrics:
+            del result.report.metrics[:]
+        # The id changes when another task continues this one, which may have happened since the result was made.
+        self._finish(replace(result, task_id=task.task_id, trained_from=trained_from))
 
     async def _call_learner(self, method: str, call: Callable[[], T]) -> T:
         return await self._worker.run(call, self._prepared.method(method))

@@ -39,10 +39,11 @@ class Quantisation:
         """What `clipping_range` becomes with weight 1."""
         return (1 << SUM_BITS) // self.learners
 
-    def quantise(self, values: NDArray[Any], weight: float, into: NDArray[np.uint32]) -> int:
+    def quantise(self, values: NDArray[Any], weight: float, into: NDArray[np.uint32], factor: float = 1.0) -> int:
         """Write floating-point `values`, one-dimensional, as integers; return how many had to be clipped.
 
-        `weight` is f. Raises SecureAggregationError if a value is not finite.
+        `weight` is f. Values are multiplied by `factor`, from 0 to 1, before they are clipped. Raises
+        SecureAggregationError if a value is not finite.
         """
         if not 0 < weight <= 1:
             raise SecureAggregationError(f"a learner's weight must be above 0 and up to 1, not {weight}")
@@ -57,6 +58,8 @@ class Quantisation:
             lowest, highest = block.min(), block.max()
             if not np.isfinite(lowest) or not np.isfinite(highest):
                 raise SecureAggregationError("an update with NaN or infinity cannot be masked")
+            if factor != 1:
+                block = np.multiply(block, wide.type(factor), out=scaled)
             if lowest < -limit or highest > limit:
                 clipped += int(np.count_nonzero(np.abs(block) > limit))
                 block = np.clip(block, -limit, limit)

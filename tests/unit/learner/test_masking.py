@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -23,6 +23,7 @@ from metisfl.wire.transport import Transport
 from metisfl_learner.execution import Result
 from metisfl_learner.masking import UpdateMasker
 from metisfl_learner.updates import Stores, UpdateEncoder
+from tests.unit.secure_aggregation.sessions import identities
 
 ARRAYS = {"w": np.linspace(-1, 1, 300, dtype=np.float32), "b": np.linspace(0, 1, 40)}
 LAYOUT = Layout.of(ARRAYS)
@@ -124,12 +125,66 @@ async def test_updates_are_clipped_to_their_norm_before_they_are_masked() -> Non
     assert np.abs(mean - expected).max() < 1e-6
 
 
+async def test_the_clipping_range_applies_to_what_is_left_after_clipping_the_norm() -> None:
+    sites = [Site.of(number, clip_norm=1.0) for number in range(3)]
+    for site in sites:
+        model = BASE.copy()
+        LAYOUT.views(model)["w"][0] += 50 * RANGE
+        site.result = replace(site.result, content=site.encoder.trained("t", model, BASE))
+    assert (await mean_of(sites, 3.0)).max() == pytest.approx(1.0, abs=1e-6)
+
+
+@pytest.mark.parametrize("differs", ["nothing", "model", "learning rate"])
+async def test_learners_with_identity_keys_confirm_the_training_that_they_masked(differs: str) -> None:
+    """Not their latest one: a controller could have all but one learner send an earlier result that is zero."""
+    sites = [Site.of(number) for number in range(3)]
+    usual = pb.Task(training=pb.Training(learning_rate=0.1)), BASE
+    other = {"nothing": usual, "model": (usual[0], LAYOUT.allocate()), "learning rate": (pb.Task(), BASE)}[differs]
+    for site, own, told in zip(sites, identities(3), (usual, other, other), strict=True):
+        site.masker = UpdateMasker(pb.SecureAggregation(clipping_range=RANGE), 1, logger("test"), own)
+        site.result = replace(site.result, trained_from=site.masker.describe_training(*told, LAYOUT))
+        site.masker.describe_training(*usual, LAYOUT)
+    exchange(sites)
+    confirmations = []
+    for site in sites:
+        await site.vector()
+        signature = site.hears(contributors=pb.Contributors(positions=range(3))).confirmed
+        confirmations.append(pb.Share(position=site.position, content=signature))
+    question = pb.Contributors(positions=range(3), confirmations=confirmations)
+    if differs == "nothing":
+        assert len(sites[0].hears(contributors=question).opened.shares) == 3
+    else:
+        with pytest.raises(SecureAggregationError, match="different contributors, models or settings"):
+            sites[0].hears(contributors=question)
+
+
 async def test_an_update_without_training_is_not_sent() -> None:
     """A controller could have all but one learner train nothing."""
     sites = [Site.of(number, batches=min(number, 1)) for number in range(3)]
     exchange(sites)
     with pytest.raises(SecureAggregationError, match="without a batch"):
         await sites[0].vector()
+
+
+@pytest.mark.parametrize("clip_norm", [0.0, 1.0])
+async def test_a_change_beyond_its_dtype_is_not_sent(clip_norm: float) -> None:
+    sites = [Site.of(number, clip_norm=clip_norm) for number in range(3)]
+    model, base = BASE.copy(), BASE.copy()
+    LAYOUT.views(model)["w"][7], LAYOUT.views(base)["w"][7] = 3e38, -3e38
+    sites[0].result = replace(sites[0].result, content=sites[0].encoder.trained("t-0", model, base))
+    exchange(sites)
+    with pytest.raises(SecureAggregationError, match="NaN or infinity"):
+        await sites[0].vector()
+
+
+async def test_a_result_can_be_masked_again_with_new_keys() -> None:
+    """As after a restart of the controller."""
+    sites = [Site.of(number) for number in range(3)]
+    mean, sent = await mean_of(sites, 3.0), await sites[0].vector()
+    for site in sites:
+        site.result = replace(site.result, task_id="again")
+    assert np.array_equal(await mean_of(sites, 3.0), mean)
+    assert np.mean(await sites[0].vector() == sent) < 0.01
 
 
 async def test_what_is_sent_again_has_the_same_bytes() -> None:

@@ -1,0 +1,82 @@
+"""Whatever tasks a controller sends, a learner that masks its updates sends nothing that it trained in the clear."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from typing import Any
+
+import numpy as np
+import pytest
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult, execution
+from tests.integration.learner.conftest import WAIT_SECONDS
+from tests.integration.learner.test_session import contents, train
+
+
+class InPlace(Learner):
+    """Like the adapters for frameworks, it has one model, which training changes."""
+
+    train_examples = test_examples = 10
+
+    def __init__(self, context: LearnerContext) -> None:
+        super().__init__(context)
+        self.model = {"w": np.zeros(5, np.float32)}
+
+    def initial_weights(self) -> Any:
+        return self.model
+
+    def train(self, weights: Any, task: Any) -> TrainingResult:
+        self.model["w"][:] = weights["w"] + 1
+        return TrainingResult(self.model, examples=10)
+
+    def evaluate(self, weights: Any) -> Evaluation:
+        return Evaluation(10, {})
+
+
+@pytest.fixture(autouse=True)
+def masks(controller: Any) -> None:
+    controller.terms = {"secure_aggregation": pb.SecureAggregation(clipping_range=8)}
+    controller.serve(0, {"w": np.zeros(5, np.float32)})
+
+
+async def test_the_initial_model_is_that_of_before_any_training(controller: Any, attach: Any) -> None:
+    """A controller that has lost its state asks for it again."""
+    async with attach(controller.address, InPlace):
+        controller.tasks.put_nowait(train("t", 0))
+        await controller.activities(pb.ACTIVITY_UPLOADING)
+        controller.tasks.put_nowait(pb.Task(task_id="init", kind=pb.TASK_KIND_INITIALISE))
+        assert not contents(controller, await controller.next_receipted())["w"].any()
+
+
+async def test_an_evaluator_does_not_train(controller: Any, attach: Any) -> None:
+    """It has no masks, and the controller says who is one."""
+    controller.terms = {"evaluator": True}
+    async with attach(controller.address, InPlace):
+        controller.tasks.put_nowait(train("t", 0, evaluate=True))
+        assert "joined as an evaluator" in (await controller.next_message()).failure.message
+    assert controller.uploads == []
+
+
+async def test_a_result_belongs_to_the_task_that_continued_it_at_the_last_moment(
+    controller: Any, attach: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trained, continued, real = threading.Event(), threading.Event(), execution.train
+
+    def train_and_wait(*arguments: Any) -> execution.Result:
+        result = real(*arguments)
+        trained.set()
+        continued.wait(WAIT_SECONDS)
+        return result
+
+    monkeypatch.setattr(execution, "train", train_and_wait)
+    async with attach(controller.address, InPlace):
+        controller.tasks.put_nowait(train("old", 0))
+        assert await asyncio.to_thread(trained.wait, WAIT_SECONDS)
+        controller.tasks.put_nowait(train("new", 0, continues="old"))
+        while (await controller.next_message()).masking.task_id != "new":
+            pass
+        continued.set()
+        await controller.activities(pb.ACTIVITY_UPLOADING)
+    assert {beat.task_id for beat in controller.heartbeats if beat.activity == pb.ACTIVITY_UPLOADING} == {"new"}
