@@ -67,9 +67,9 @@ def sessions_of(recorder: Recorder) -> list[Session]:
     return list(by_version.values())
 
 
-def updates_of(session: Session, folder: Path) -> dict[int, np.ndarray]:
-    """What the learners have quantised, from their own journals."""
-    quantised = {}
+def updates_of(session: Session, folder: Path) -> tuple[dict[int, np.ndarray], list[np.ndarray]]:
+    """What the learners have quantised, and their models and changes as floats, from their own journals."""
+    quantised, floats = {}, []
     for task_id, position in session.positions.items():
         *_, base, learner, _ = task_id.split("/")
         entries = Journal(folder / f"{learner}.jsonl").read()
@@ -77,10 +77,11 @@ def updates_of(session: Session, folder: Path) -> dict[int, np.ndarray]:
         done = work(learner, int(base), asked.seed, SIZE)
         begun = load_file(folder / "state" / "models" / f"v{int(base):06}.safetensors")["w"]
         change = (begun + done.change) - begun  # rounded as the learner's model is
+        floats += [begun + done.change, change]
         quantised[position] = np.zeros(SIZE, np.uint32)
         weight = done.examples / FaultLearner.train_examples
         Quantisation(2.0, len(session.positions)).quantise(change, weight, quantised[position])
-    return quantised
+    return quantised, floats
 
 
 def alike(one: np.ndarray, other: np.ndarray) -> float:
@@ -101,7 +102,7 @@ async def test_no_single_update_follows_from_what_the_controller_has(tmp_path: P
     everything = b"".join(message for _, messages in recorder.received for message in messages)
     everything += b"".join(path.read_bytes() for path in (tmp_path / "state").rglob("*") if path.is_file())
     for session in sessions:
-        updates = updates_of(session, tmp_path)
+        updates, floats = updates_of(session, tmp_path)
         assert set(session.uploads) == session.contributors == set(updates)
         # The most that it can do to single uploads: take away the masks whose seeds it has been given.
         unmasking = Unmasking(session.roster, session.contributors, session.contributors)
@@ -118,3 +119,4 @@ async def test_no_single_update_follows_from_what_the_controller_has(tmp_path: P
         for update in updates.values():
             assert alike(total, update) > 6, "the comparison finds an update in a sum that has no masks"
             assert update[:200].tobytes() not in everything
+        assert not any(values[:200].tobytes() in everything for values in floats)

@@ -59,12 +59,17 @@ def nothing_runs(run: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("example", "accuracy"), [("digits", 0.95), pytest.param("breast-cancer", 0.95, marks=pytest.mark.slow)]
+    ("example", "accuracy", "settings"),
+    [
+        pytest.param("digits", 0.95, [], id="digits"),
+        pytest.param("digits", 0.95, ["--set", "privacy.secureAggregation.type=Masks"], id="digits with masks"),
+        pytest.param("breast-cancer", 0.95, [], id="breast-cancer", marks=pytest.mark.slow),
+    ],
 )
-def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, tmp_path: Path) -> None:
+def test_an_example_trains_to_its_accuracy(example: str, accuracy: float, settings: list[str], tmp_path: Path) -> None:
     output = tmp_path / "out"
     file = EXAMPLES / example / "federation.yaml"
-    options = ["--output", str(output), "--json", "--no-progress"]
+    options = ["--output", str(output), "--json", "--no-progress", *settings]
     done = subprocess.run(
         [sys.executable, "-m", "metisfl", "run", str(file), *options],
         capture_output=True,

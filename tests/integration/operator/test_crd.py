@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import re
 from typing import Any
 
 import pytest
@@ -354,7 +355,7 @@ INVALID_BY_RULE = {
     **{f"masks and {rule}": masked(9, aggregation={"rule": rule}) for rule in ("FedRec", "Scaffold", "Median", "Krum")},
     "masks and weights known late": masked(aggregation={"weighting": "CompletedBatches"}),
     "masks and kept updates": masked(aggregation={"keepUpdates": 1}),
-    "masks and another codec": masked(transport={"codec": "Int8"}),
+    **{f"masks and {name}": masked(transport={"codec": name}) for name in ("BFloat16", "Float16", "Int8", "TopK")},
     "masks for too few": masked(2),
     "masks for too few selected": masked(9, selection={"type": "RoundRobin", "roundRobin": {"learners": 2}}),
     "masks for too many": masked(1001),
@@ -590,6 +591,14 @@ def test_the_api_server_refuses_what_is_invalid(control_plane: Any, case: str) -
 @pytest.mark.parametrize("case", INVALID_BY_RULE)
 def test_a_server_with_cel_refuses_what_breaks_a_rule(judging_server: Any, case: str) -> None:
     assert refusal(judging_server, INVALID_BY_RULE[case])
+
+
+@pytest.mark.parametrize("case", [case for case in INVALID_BY_RULE if case.startswith("masks ")])
+def test_models_and_server_give_the_same_reason_against_masks(judging_server: Any, case: str) -> None:
+    with pytest.raises(SpecError) as raised:
+        parse_federation(INVALID_BY_RULE[case])
+    (reason,) = re.findall(r"privacy\.secureAggregation requires .+: .+", str(raised.value))
+    assert reason in refusal(judging_server, INVALID_BY_RULE[case])
 
 
 def test_a_server_with_cel_says_which_rule_is_broken(judging_server: Any) -> None:

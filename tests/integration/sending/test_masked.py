@@ -11,6 +11,7 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.masking import UpdateMasker
@@ -129,6 +130,26 @@ async def test_a_restarted_controller_knows_who_may_repeat_a_round(
     assert (status["state"], status["committedRounds"]) == ("Failed", 0)
     assert "site-3" in status["message"]
     assert "only the same contributors may repeat it" in status["message"]
+
+
+@pytest.mark.parametrize(
+    ("step", "faulty", "why"),
+    [
+        ("mask", lambda real, self, values, threads: (values.fill(2**29), real(self, values)), "out of range"),
+        ("answer", lambda real, *arguments: dict.fromkeys(real(*arguments), bytes(66)), "one of them is wrong"),
+    ],
+    ids=["overflow", "wrong shares"],
+)
+async def test_a_sum_that_cannot_be_right_fails_the_federation_and_gives_no_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, faulty: Any, why: str
+) -> None:
+    real = getattr(LearnerSession, step)
+    monkeypatch.setattr(LearnerSession, step, lambda *arguments: faulty(real, *arguments))
+    async with controller(tmp_path, federation(3, 1, **MASKS)) as addresses, client_of(addresses) as client:
+        await asyncio.gather(*(learn(addresses["grpc"], site, Large, tmp_path) for site in range(3)))
+        status = (await client.get("/v1/federation")).json()
+    assert (status["state"], status["reason"], status["committedRounds"]) == ("Failed", "SecureAggregationFailed", 0)
+    assert why in status["message"]
 
 
 async def test_a_given_model_and_the_sites_own_figures(tmp_path: Path) -> None:

@@ -117,6 +117,13 @@ async def test_the_sum_is_the_mean_weighted_by_examples() -> None:
     assert np.abs(mean - expected).max() < 1e-6
 
 
+async def test_the_error_of_fednova_is_bounded_by_that_of_the_mean_times_the_steps() -> None:
+    steps = 1000
+    mean = steps * await mean_of([Site.of(number, batches=steps, local_momentum=0.0) for number in range(3)], 3.0)
+    expected = np.mean([flat(changes(number)) for number in range(3)], axis=0)
+    assert np.abs(mean - expected).max() < steps * 3 * RANGE / 2**31 + 1e-7
+
+
 async def test_updates_are_clipped_to_their_norm_before_they_are_masked() -> None:
     sites = [Site.of(number, clip_norm=0.5) for number in range(3)]
     mean = await mean_of(sites, 3.0)
