@@ -1515,7 +1515,8 @@ spec:
                         type: string
                         default: Masks
                         description: 'Masks: pairwise masks, after arXiv 1611.04482. Learners may be lost at any time, as
-                          long as more than half of a round''s participants deliver, and at least minContributors.'
+                          long as more than half of a round''s participants deliver, and at least minContributors. Of more
+                          than 50 participants, a fifth may be lost.'
                       minContributors:
                         default: 3
                         description: 'Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners

@@ -29,7 +29,7 @@ class SecureAggregationSpec(SpecModel):
 
     type: SecureAggregationType = SecureAggregationType.MASKS
     """Masks: pairwise masks, after arXiv 1611.04482. Learners may be lost at any time, as long as more than half of a
-    round's participants deliver, and at least minContributors."""
+    round's participants deliver, and at least minContributors. Of more than 50 participants, a fifth may be lost."""
 
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
     """Minimum number of updates in a sum. With fewer, the round is repeated. If up to k learners could collude, use at
