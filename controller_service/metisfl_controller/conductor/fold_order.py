@@ -100,6 +100,8 @@ class LearnerOrder(FoldOrder):
             self._line, self._at = by_number(participants), 0
         while self._at < len(self._line):
             learner = self._line[self._at]
+            if learner not in participants:
+                return None  # The round has begun again with other learners, and `reset` is about to follow.
             if learner not in self._done and participants[learner].standing not in _WITHOUT_UPDATE:
                 return learner
             self._at += 1

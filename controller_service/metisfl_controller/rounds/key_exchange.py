@@ -67,6 +67,11 @@ class KeyExchange:
             case _:
                 pass
 
+    def withdraw(self, task: TaskId) -> None:
+        """Its learner was restarted before the roster was fixed, and will announce new keys."""
+        if keys := self._keys.pop(task, None):
+            self._announced -= {keys.encryption_key, keys.mask_key}
+
     def advance(self, at_work: Set[TaskId], now: float) -> None:
         """Take the next step if possible. `at_work`: tasks whose results may still arrive."""
         overdue = now - self._step_at >= STEP_SECONDS

@@ -46,6 +46,8 @@ class MaskedTraining(RoundTraining):
         """The last attempt, if this controller made it."""
         self._required: frozenset[str] = frozenset()
         """The contributors of an earlier sum of this round, if there was one. See `repeat`."""
+        self._weighed_again: frozenset[str] = frozenset()
+        """The participants of a round that is about to start again only to correct their weights."""
 
     # ---- a round's course
 
@@ -68,10 +70,12 @@ class MaskedTraining(RoundTraining):
         self._attempts, self._given_up, self._required = 0, None, frozenset()
 
     def _choose(self, number: int) -> list[str]:
-        if not self._required:
+        same, self._weighed_again = self._required or self._weighed_again, frozenset()
+        ready = same.intersection(self._learners.ready)
+        if not self._required and len(ready) < self._plan.min_updates:
             return super()._choose(number)
-        self._learners.dismiss_others(self._required, number)
-        return by_number(self._required.intersection(self._learners.ready))
+        self._learners.dismiss_others(ready, number)
+        return by_number(ready)
 
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
@@ -136,13 +140,13 @@ class MaskedTraining(RoundTraining):
 
     def _weigh_again(self, open_round: OpenRound, now: float) -> Step:
         """No weight is above 1, so an update of more examples than expected counts too little in this sum."""
-        self._emit(
-            m.LogWarning(
-                f"round {open_round.number}: learners report more examples than their train_examples, so updates are "
-                "weighed, masked and sent again; set train_examples to avoid that"
-            )
-        )
-        open_round.deadline_at = now + self._plan.round_deadline
+        why = f"round {open_round.number}: learners report more examples than their train_examples"
+        if not self._plan.on_request:
+            open_round.deadline_at = now + self._plan.round_deadline
+        elif now >= open_round.deadline_at:
+            return GiveUp("SecureAggregationFailed", f"{why}, and no time is left to weigh their updates again")
+        self._emit(m.LogWarning(f"{why}, so updates are weighed and sent again; set train_examples to avoid that"))
+        self._weighed_again = frozenset(open_round.participants)
         return self._exchange_again(open_round)
 
     def _needs_who_has_no_keys(self, open_round: OpenRound) -> bool:
@@ -196,6 +200,8 @@ class MaskedTraining(RoundTraining):
                 self.lost(learner)
                 self._without_keys.add(learner)
             return False
+        if restarted:
+            self._exchange.withdraw(participant.task)
         return super().appeared(learner, now)
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
@@ -210,9 +216,12 @@ class MaskedTraining(RoundTraining):
 
     def _largest_examples(self, tasks: Collection[TaskId]) -> int:
         """The number of examples with weight 1. With weighting Participants, this is 1."""
-        announced = self._learners.selector.examples
-        sizes = [announced(task.learner) for task in tasks]
-        sizes += [_GROWTH * size for learner, size in self._reported_examples.items() if size > announced(learner)]
+        announced, reported = self._learners.selector.examples, self._reported_examples
+        members = {task.learner for task in tasks}
+        # Learners that have not reported yet are expected to be like the others that are connected.
+        similar = members if members <= reported.keys() else reported.keys() & self._learners.ready.keys()
+        sizes = [announced(learner) for learner in members]
+        sizes += [_GROWTH * reported[learner] for learner in similar if reported[learner] > announced(learner)]
         return max(1, *(int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes))
 
     def _assign(self, open_round: OpenRound, learner: str) -> None:

@@ -78,7 +78,14 @@ async def test_a_model_larger_than_the_memory_budget(tmp_path: Path, budget: str
     assert np.abs(published["w"] - mean).max() < 1e-6
 
 
-async def test_learners_that_know_their_examples_only_after_training_are_weighted_by_them(tmp_path: Path) -> None:
+@pytest.mark.parametrize("deterministic", [False, True])
+async def test_learners_that_know_their_examples_only_after_training_are_weighted_by_them(
+    tmp_path: Path, deterministic: bool
+) -> None:
+    spec = {
+        "aggregation": {"deterministic": deterministic},
+        "selection": {"type": "RoundRobin", "roundRobin": {"learners": 3}},
+    }
     trained = []
 
     class Unannounced(Large):
@@ -90,7 +97,7 @@ async def test_learners_that_know_their_examples_only_after_training_are_weighte
             trained.append(self.examples)
             return TrainingResult({"w": weights["w"] + self.change}, self.examples)
 
-    published, _ = await run(tmp_path, Unannounced, rounds=1, sites=3, **MASKS)
+    published, _ = await run(tmp_path, Unannounced, rounds=1, sites=6, capabilities=[None] * 6, **spec, **MASKS)
     mean = np.average([change(site).astype(np.float64) for site in range(3)], axis=0, weights=[10, 20, 30])
     assert np.abs(published["w"] - mean).max() < 1e-6
     assert sorted(trained) == [10, 20, 30], "nobody trains twice"

@@ -122,3 +122,14 @@ def test_only_who_contributes_decides(arrivals: list[int], lost: set[int], exclu
         assert one.added == [f"a-{n}" for n in range(ready) if n not in excluded]
     one.closes()
     assert one.added == [f"a-{number}" for number in sorted(contributors)]
+
+
+def test_an_upload_of_a_round_that_has_begun_again_with_other_learners_is_held_until_the_reset() -> None:
+    old, new = (TaskId("uid", 1, Kind.TRAIN, 0, learner, 1) for learner in ("a-0", "a-1"))
+    participants = {old.learner: Participant(old)}
+    order = LearnerOrder(lambda: participants)
+    assert order.next() is None
+    participants = {new.learner: Participant(new)}
+    order.arrived(Fold(old, 1.0, 1))
+    assert order.next() is None
+    assert [each.task for each in order.reset()] == [old]

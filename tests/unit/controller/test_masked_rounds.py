@@ -21,6 +21,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.tasks import Kind, TaskId
 from tests.unit.secure_aggregation.sessions import identities
 
@@ -100,6 +101,7 @@ class Simulation:
     identities: Sequence[Identities | None] = ()
     """Of each learner."""
     over_select: int = 0
+    on_request: bool = False
     away: set[str] = field(default_factory=set)
     """Learners that do not return by themselves."""
     now: float = 0.0
@@ -138,6 +140,7 @@ class Simulation:
             min_contributors=self.min_contributors,
             max_attempts=10,
             over_select=self.over_select,
+            on_request=self.on_request,
         )
         self.machine = Machine(plan, "uid", self.incarnation, resumed, self.now)
         self.total = np.zeros(ELEMENTS, np.uint32) if self.stored is None else self.stored_total.copy()
@@ -190,6 +193,8 @@ class Simulation:
                 self.total += self.staged.pop(str(task))
             case m.AdoptInitialModel():
                 self.commit(0)
+            case m.TakeModel(request):
+                self.commit(request.base_version)
             case m.StoreSum(masked):
                 first = self.unopened or masked.commit
                 assert masked.commit.contributors == first.contributors, "two sums would differ by single updates"
@@ -521,3 +526,42 @@ def test_learners_with_more_examples_than_they_announced_get_their_full_weight()
     assert all(command.masked.largest_examples >= 1000 for command in f.said if isinstance(command, m.StoreSum))
     assert [commit.attempts for commit in f.commits] == [1] * ROUNDS
     assert sum(isinstance(command, m.BeginRound) for command in f.said) == ROUNDS + 1
+
+
+def test_the_examples_of_a_learner_that_has_left_do_not_shrink_the_others_weights() -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if f.version == 1 and site.name == "a-0":
+            f.dies(site)
+
+    f = Simulation(4, fault, away={"a-0"})
+    f.sites["a-0"].examples = 10**12
+    assert f.run().complete
+    assert [command.masked.largest_examples for command in f.said if isinstance(command, m.StoreSum)][1:] == [10, 10]
+
+
+def test_keys_of_before_a_learners_restart_are_in_no_roster() -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if isinstance(command, m.Dispatch) and command.round == 1 and site.name == "a-1" and not f.now:
+            f.dies(f.sites["a-0"])
+
+    f = Simulation(3, fault)
+    assert f.run().complete
+    assert sum(isinstance(command, m.BeginRound) for command in f.said) == ROUNDS
+
+
+@pytest.mark.parametrize("straggler", [False, True])
+def test_a_requested_round_is_weighed_again_within_its_deadline_only(straggler: bool) -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if straggler and isinstance(command, m.PassShares) and site.name == "a-0":
+            site.alive = False
+
+    f = Simulation(4, fault, on_request=True, away={"a-0"})
+    f.sites["a-1"].examples = 100
+    while f.version is None:
+        f.step()
+    f.tell(m.RoundRequested(Request(deadline_at=50.0)))
+    while not isinstance(f.said[-1], m.RequestEnded):
+        f.step()
+    assert f.now <= 50.0
+    assert ("no time is left to weigh" in f.said[-1].failure) == straggler
+    assert len(f.commits) == (0 if straggler else 1)
