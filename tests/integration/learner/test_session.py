@@ -115,6 +115,8 @@ async def test_transfers_share_a_stream_until_it_ends(
             controller.tasks.put_nowait(train(f"t{version}", version))
             received = await controller.next_receipted()
             assert np.all(contents(controller, received)["w"] == version + 1)
+            # A task that overtakes the receipt cancels the upload, and its stream with it.
+            await controller.activities(*[pb.ACTIVITY_UPLOADING, pb.ACTIVITY_IDLE] * (version + 1))
     assert (controller.download_streams, controller.upload_streams) == (streams, streams)
     assert "broke off" not in caplog.text
 
