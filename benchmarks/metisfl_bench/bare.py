@@ -20,7 +20,7 @@ import grpc
 import grpc.aio
 import uvloop
 
-from metisfl.allocator import keep_chunk_memory
+from metisfl.host.allocator import keep_chunk_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc

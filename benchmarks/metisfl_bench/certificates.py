@@ -9,7 +9,7 @@ from pathlib import Path
 import grpc
 import grpc.aio
 
-from metisfl.local.certificates import CertificateFolder
+from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tls.authority import new_key
 from metisfl.tls.names import server_name

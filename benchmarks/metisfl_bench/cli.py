@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from metisfl.cli.extras import require
-from metisfl.extras import LOCAL
+from metisfl.host.extras import LOCAL
 
 
 class _Benchmarks(click.Group):

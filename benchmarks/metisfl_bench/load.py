@@ -18,7 +18,7 @@ import grpc
 import grpc.aio
 import uvloop
 
-from metisfl.allocator import keep_chunk_memory
+from metisfl.host.allocator import keep_chunk_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import rpc
@@ -28,7 +28,7 @@ from metisfl.wire.transport import Transport, supported_codecs, supported_compre
 from metisfl_bench.certificates import enrolled_channel
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.payload import Payload, update, whole_model
-from metisfl_learner.transfers import ReusableStream
+from metisfl_learner.connection.transfers import ReusableStream
 
 GROUP = "load"
 

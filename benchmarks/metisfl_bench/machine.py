@@ -7,7 +7,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
 
-from metisfl.machine import physical_memory, usable_processors
+from metisfl.host.platforms import physical_memory, usable_processors
 
 _PACKAGES = ("metisfl-operator", "grpcio", "numba", "numpy", "protobuf")
 

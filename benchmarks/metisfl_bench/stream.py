@@ -14,7 +14,7 @@ import grpc
 import grpc.aio
 import uvloop
 
-from metisfl.allocator import keep_chunk_memory
+from metisfl.host.allocator import keep_chunk_memory
 from metisfl.wire import rpc
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_bench.references import Exchange

@@ -24,7 +24,7 @@ import uvloop
 from numpy.typing import NDArray
 
 from metisfl import logs
-from metisfl.allocator import keep_chunk_memory
+from metisfl.host.allocator import keep_chunk_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.capabilities import announced
@@ -34,11 +34,11 @@ from metisfl.wire.transport import Transport, supported_codecs, supported_compre
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP
 from metisfl_bench.payload import whole_model
-from metisfl_learner.client import ControllerClient, TaskStream
-from metisfl_learner.execution import Result
-from metisfl_learner.masking import UpdateMasker
-from metisfl_learner.transfers import Download
-from metisfl_learner.updates import Stores, UpdateEncoder
+from metisfl_learner.connection.client import ControllerClient, TaskStream
+from metisfl_learner.connection.transfers import Download
+from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.tasks.execution import Result
+from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 
 AT_A_TIME = 2
 """Learners that hold models."""

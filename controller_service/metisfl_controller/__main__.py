@@ -14,8 +14,8 @@ from contextlib import ExitStack
 
 import uvloop
 
-from metisfl.allocator import keep_chunk_memory
-from metisfl.disks import disk_errors
+from metisfl.host.allocator import keep_chunk_memory
+from metisfl.host.disks import disk_errors
 from metisfl.logs import configure, logger
 from metisfl_controller import kernel_cache
 from metisfl_controller.aggregation.compiler_process import CompilerProcess

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.api.configuration import configuration_digest
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import ContextLogger
-from metisfl.partitions import PartitionPlan
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.constraints import immutable_changes
 from metisfl.variables import ControllerVariable

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from pathlib import Path
 
-from metisfl.machine import usable_processors
+from metisfl.host.platforms import usable_processors
 from metisfl_controller import cgroups
 
 

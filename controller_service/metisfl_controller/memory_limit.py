@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from metisfl.machine import physical_memory
+from metisfl.host.platforms import physical_memory
 from metisfl_controller import cgroups
 
 _FILES = {1: "memory.limit_in_bytes", 2: "memory.max"}

@@ -18,13 +18,13 @@ from prometheus_client import CollectorRegistry
 from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from metisfl.durability import make_directory
-from metisfl.files import remove_left_overs, replacing
+from metisfl.federation.terms import transport_of
+from metisfl.host.durability import make_directory
+from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
 from metisfl.spec.fields import quantity_bytes
 from metisfl.spec.initial_model import InitialModelSource
-from metisfl.terms import transport_of
 from metisfl.variables import ControllerVariable
 from metisfl.wire import rpc
 from metisfl_controller.aggregation.compiler_process import CompilerProcess

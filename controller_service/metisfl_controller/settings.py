@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
-from metisfl.files import TextError, read_text
+from metisfl.host.files import TextError, read_text
 from metisfl.logs import LogFormat
 from metisfl.variables import ControllerVariable as Variable
 from metisfl_controller.cpus import available_cpus

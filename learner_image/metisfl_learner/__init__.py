@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import sys
 
-from metisfl.search_path import put_standard_library_first
+from metisfl.host.search_path import put_standard_library_first
 
 if sys.argv[:1] == ["-m"]:
     # For `python -m metisfl_learner`, this is the first import. Importing numpy now would import a user's `random.py`.

@@ -9,12 +9,12 @@ import sys
 from pathlib import Path
 
 from metisfl import logs
-from metisfl.allocator import keep_chunk_memory
-from metisfl_learner.checks import RaisedError
+from metisfl.host.allocator import keep_chunk_memory
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError
-from metisfl_learner.process import run
-from metisfl_learner.settings import Settings, SettingsError
-from metisfl_learner.worker import Worker
+from metisfl_learner.process.run import run
+from metisfl_learner.process.settings import Settings, SettingsError
+from metisfl_learner.user_code.checks import RaisedError
+from metisfl_learner.user_code.worker import Worker
 
 
 def main() -> int:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from metisfl.cluster.names import LABEL_FEDERATION as LABEL_FEDERATION
-from metisfl.cluster.names import bootstrap_secret as bootstrap_secret
-from metisfl.cluster.names import controller_name as controller_name
-from metisfl.cluster.names import token_secret as token_secret
+from metisfl.federation.names import LABEL_FEDERATION as LABEL_FEDERATION
+from metisfl.federation.names import bootstrap_secret as bootstrap_secret
+from metisfl.federation.names import controller_name as controller_name
+from metisfl.federation.names import token_secret as token_secret
 from metisfl.spec import API_GROUP
 from metisfl.spec.security import TlsSpec
 

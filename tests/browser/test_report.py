@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue
-from metisfl.local.record import RunRecord
-from metisfl.local.report import write_report
+from metisfl.local.results.record import RunRecord
+from metisfl.local.results.report import write_report
 from tests.browser.conftest import Browser
 from tests.unit.local.samples import START, judged, learner, record
 

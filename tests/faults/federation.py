@@ -14,7 +14,7 @@ from typing import Any
 
 import httpx
 
-from metisfl.local.certificates import CertificateFolder
+from metisfl.local.folder.certificates import CertificateFolder
 from tests.faults.disk import Disk
 from tests.faults.learner import JOURNAL, Journal
 from tests.faults.network import Link

@@ -15,9 +15,10 @@ from typing import Any
 import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner import Capability, Evaluation, Learner, TrainingResult, task_runner
-from metisfl_learner.execution import Result
-from metisfl_learner.task_tracker import Action, TaskTracker
+from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from metisfl_learner.session import task_runner
+from metisfl_learner.session.task_tracker import Action, TaskTracker
+from metisfl_learner.tasks.execution import Result
 from tests.faults.training import initial, work
 
 JOURNAL = "METISFL_TEST_JOURNAL"

@@ -20,7 +20,7 @@ from tests.kernels import compile_once
 compile_once()
 
 _FORKING = multiprocessing.get_context("forkserver")
-_FORKING.set_forkserver_preload(["metisfl_controller.service", "metisfl_learner.process", "tests.faults.learner"])
+_FORKING.set_forkserver_preload(["metisfl_controller.service", "metisfl_learner.process.run", "tests.faults.learner"])
 
 _PR_SET_PDEATHSIG = 1
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from metisfl.disks import DiskError, disk_errors
-from metisfl.local.progress.display import Snapshot
+from metisfl.display.interface import Snapshot
+from metisfl.host.disks import DiskError, disk_errors
 from metisfl.local.session import Limits
 from tests.faults.disk import Disk
 from tests.integration.controller.conftest import START_SECONDS

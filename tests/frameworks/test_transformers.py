@@ -15,7 +15,7 @@ from transformers import BertConfig, BertForSequenceClassification, GPT2Config, 
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
-from tests.unit.learner.torch_samples import arrays, task
+from tests.unit.learner.adapters.torch_samples import arrays, task
 
 Context = Callable[..., LearnerContext]
 RANDOM = np.random.default_rng(1)

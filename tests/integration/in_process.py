@@ -17,10 +17,10 @@ from metisfl.variables import ControllerVariable
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
 from metisfl_learner import Learner, LearnerContext, PartitionPlace
-from metisfl_learner.client import ControllerClient
-from metisfl_learner.execution import prepare
-from metisfl_learner.session import Session
-from metisfl_learner.worker import Worker
+from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.session.loop import Session
+from metisfl_learner.tasks.execution import prepare
+from metisfl_learner.user_code.worker import Worker
 
 SECONDS = 100.0
 EARLIER = ControllerVariable.EARLIER_CONTROLLER

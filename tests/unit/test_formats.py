@@ -15,9 +15,9 @@ import yaml
 
 from metisfl import formats
 from metisfl.archive import ArchiveError, unpack, verify
-from metisfl.bundle import BundleError, BundleSpec, bundle_yaml, make_bundle, read_bundle
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.formats import migrate_state, newest_state
-from metisfl.partitions import PartitionPlan
+from metisfl.sites.bundle import BundleError, BundleSpec, bundle_yaml, make_bundle, read_bundle
 from metisfl_controller.state.export import export
 from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.records import StateError

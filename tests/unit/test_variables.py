@@ -12,7 +12,7 @@ import pytest
 
 from metisfl.variables import ControllerVariable, LearnerVariable, OperatorVariable, Variable
 from metisfl_controller.settings import Settings as ControllerSettings
-from metisfl_learner.settings import Settings as LearnerSettings
+from metisfl_learner.process.settings import Settings as LearnerSettings
 from metisfl_operator.settings import Settings as OperatorSettings
 
 ROOT = Path(__file__).parents[2]

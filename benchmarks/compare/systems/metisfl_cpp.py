@@ -17,7 +17,7 @@ from benchmarks.compare.output import tell
 from benchmarks.compare.systems import metisfl_cpp_learners as learners
 from benchmarks.compare.systems.main import main
 from benchmarks.compare.work import Work
-from metisfl.allocator import keep_chunk_memory
+from metisfl.host.allocator import keep_chunk_memory
 
 CONTROLLER = "benchmarks.compare.systems.metisfl_cpp_controller"
 

@@ -17,8 +17,8 @@ from typing import Any
 import numpy as np
 import xxhash
 
-from metisfl.durability import make_directory, sync
-from metisfl.machine import sync_data
+from metisfl.host.durability import make_directory, sync
+from metisfl.host.platforms import sync_data
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, mapped_file, release
 

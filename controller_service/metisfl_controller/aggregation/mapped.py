@@ -19,7 +19,7 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.machine import reserve, sync_data
+from metisfl.host.platforms import reserve, sync_data
 from metisfl.wire.layout import Buffer
 
 PREFIX = "upload-"

@@ -12,11 +12,11 @@ from typing import BinaryIO
 
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest, RoundRequest
+from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType
-from metisfl.terms import required_capabilities
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer, Layout
 from metisfl_controller.aggregation.engine import Engine
@@ -41,11 +41,11 @@ from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.delivery import Delivery
 from metisfl_controller.output.urls import open_destination
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.evaluation import EvaluationReport
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.tasks import Kind, TaskId, incarnation
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId, incarnation
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdates
 from metisfl_controller.state.records import Outcome

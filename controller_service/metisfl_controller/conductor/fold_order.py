@@ -12,10 +12,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 
 from metisfl_controller.aggregation.rule import Rule
-from metisfl_controller.rounds.learners import by_number
+from metisfl_controller.rounds.bookkeeping.learners import by_number
+from metisfl_controller.rounds.bookkeeping.participation import Participant, Standing
 from metisfl_controller.rounds.messages import Fold
-from metisfl_controller.rounds.participation import Participant, Standing
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 
 _WITHOUT_UPDATE = (Standing.EXCLUDED, Standing.RELEASED)
 

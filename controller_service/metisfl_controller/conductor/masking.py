@@ -10,7 +10,7 @@ from metisfl.secure_aggregation.roster import Roster
 from metisfl.spec.privacy import MAX_LEARNERS
 from metisfl.wire.announcements import from_message, to_message
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.registry import Learner
 
 MAX_SHARE_BYTES = 256

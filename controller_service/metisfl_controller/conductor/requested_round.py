@@ -14,9 +14,9 @@ from metisfl.api.requests import (
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.evaluation import EvaluationReport, Mean, weighted_means
 from metisfl_controller.rounds.requests import Request
-from metisfl_controller.rounds.training import RoundStatus
+from metisfl_controller.rounds.training.interface import RoundStatus
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, weighted_means
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.spec.protocol import ProtocolSpec, ProtocolType
 from metisfl_controller.rounds.phases import Resumed
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
-from metisfl.disks import disk_errors
+from metisfl.host.disks import disk_errors
 from metisfl.wire.codecs import Codec, CodecError, Encoding
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.engine import Engine

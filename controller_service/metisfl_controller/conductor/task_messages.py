@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.federation import FederationSpec
 from metisfl_controller.rounds.messages import Dispatch
-from metisfl_controller.rounds.tasks import Kind
+from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.records import Outcome
 
 _KINDS = {

@@ -13,8 +13,8 @@ from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.tasks import Kind, TaskId
-from metisfl_controller.rounds.training_report import TrainingReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.uploads import Upload, Uploads

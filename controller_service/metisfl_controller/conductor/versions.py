@@ -26,8 +26,8 @@ from metisfl_controller.conductor.serving import Serving
 from metisfl_controller.conductor.update_writer import UpdateWriter
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.tasks import TaskId
-from metisfl_controller.rounds.training_report import TrainingReport
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_given_model
 from metisfl_controller.state.records import RoundRecord, StateError

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import BinaryIO, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from metisfl.durability import make_directory
-from metisfl.files import remove_left_overs, replacing
-from metisfl.machine import sync_data
+from metisfl.host.durability import make_directory
+from metisfl.host.files import remove_left_overs, replacing
+from metisfl.host.platforms import sync_data
 from metisfl_controller.output.destination import DestinationError, ExistsError, ForbiddenError
 
 T = TypeVar("T")

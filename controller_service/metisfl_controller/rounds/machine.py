@@ -18,25 +18,25 @@ from collections.abc import Mapping, Set
 from dataclasses import replace
 
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.evaluation import Evaluation, EvaluationReport
-from metisfl_controller.rounds.evaluators import Evaluators
-from metisfl_controller.rounds.final_evaluation import FinalEvaluation
-from metisfl_controller.rounds.gathering import Gathering
-from metisfl_controller.rounds.initial_model import InitialModel
-from metisfl_controller.rounds.learners import Learners, by_number
-from metisfl_controller.rounds.masked_training import MaskedTraining
-from metisfl_controller.rounds.opening import Opening
-from metisfl_controller.rounds.participation import Participant
+from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.bookkeeping.participation import Participant
+from metisfl_controller.rounds.bookkeeping.selector import Selector
+from metisfl_controller.rounds.bookkeeping.termination import Termination
+from metisfl_controller.rounds.evaluation.evaluators import Evaluators
+from metisfl_controller.rounds.evaluation.final import FinalEvaluation
+from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.protocols.choice import training_of
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.requests import Request
-from metisfl_controller.rounds.selection.selector import Selector
-from metisfl_controller.rounds.tasks import Kind, TaskId
-from metisfl_controller.rounds.termination.conclusion import Conclusion
-from metisfl_controller.rounds.termination.evaluation_judge import EvaluationJudge
-from metisfl_controller.rounds.termination.termination import Termination
-from metisfl_controller.rounds.training import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation
+from metisfl_controller.rounds.start.gathering import Gathering
+from metisfl_controller.rounds.start.initial_model import InitialModel
+from metisfl_controller.rounds.training.choice import training_of
+from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation
+from metisfl_controller.rounds.training.masked.opening import Opening
+from metisfl_controller.rounds.training.masked.training import MaskedTraining
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
 
 class Machine:

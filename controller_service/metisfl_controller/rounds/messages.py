@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.spec.termination import MetricSource
-from metisfl_controller.rounds.evaluation import EvaluationReport, Mean
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
-from metisfl_controller.rounds.tasks import TaskId
-from metisfl_controller.rounds.training_report import TrainingReport as TrainingReport
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport as TrainingReport
 
 # Events
 

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from metisfl_controller.rounds.bookkeeping.selector import History
+from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import CommitRound, MaskedSum
 from metisfl_controller.rounds.requests import Request
-from metisfl_controller.rounds.selection.selector import History
-from metisfl_controller.rounds.tasks import TaskId
-from metisfl_controller.rounds.termination.termination import Observed
+from metisfl_controller.rounds.values.tasks import TaskId
 
 
 class Phase(StrEnum):

@@ -12,13 +12,13 @@ from metisfl.spec import FederationSpec
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.protocol import AsynchronousSpec, LateUpdates, SemiSynchronousSpec
 from metisfl.spec.termination import PlateauSpec, TargetMetricSpec
-from metisfl_controller.rounds.protocols.parameters import Buffering, Pacing
-from metisfl_controller.rounds.selection.all import All
-from metisfl_controller.rounds.selection.choice import selection_of
-from metisfl_controller.rounds.selection.policy import Candidate, Selection
-from metisfl_controller.rounds.termination.plateau import Plateau
-from metisfl_controller.rounds.termination.target import Target
-from metisfl_controller.rounds.weighting import WEIGHTINGS, Weigh, training_examples
+from metisfl_controller.rounds.policies.parameters import Buffering, Pacing
+from metisfl_controller.rounds.policies.selection.all import All
+from metisfl_controller.rounds.policies.selection.choice import selection_of
+from metisfl_controller.rounds.policies.selection.policy import Candidate, Selection
+from metisfl_controller.rounds.policies.termination.plateau import Plateau
+from metisfl_controller.rounds.policies.termination.target import Target
+from metisfl_controller.rounds.policies.weighting import WEIGHTINGS, Weigh, training_examples
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,7 @@ from dataclasses import asdict, fields
 from importlib.resources import files
 from pathlib import Path
 
-from metisfl.disks import disk_errors
+from metisfl.host.disks import disk_errors
 from metisfl_controller.security.audit import AuditEntry
 from metisfl_controller.security.ledger import Issued
 from metisfl_controller.state.database import connect

@@ -23,11 +23,11 @@ from metisfl.api import (
 )
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.rounds.evaluation import EvaluationReport, Mean, weighted_means
-from metisfl_controller.rounds.evaluators import Evaluator
+from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
-from metisfl_controller.rounds.tasks import TaskId
-from metisfl_controller.rounds.training import RoundStatus
+from metisfl_controller.rounds.training.interface import RoundStatus
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, weighted_means
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdate
 from metisfl_controller.state.records import LearnerEvaluation, RoundRecord, StoredVersion

@@ -20,7 +20,7 @@ from metisfl.api.changes import (
     summaries,
 )
 from metisfl.api.rounds import PAGE, RECENT
-from metisfl.local.progress.estimate import time_left
+from metisfl.display.estimate import time_left
 from metisfl.page.content import settings_document
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.server.documents import (

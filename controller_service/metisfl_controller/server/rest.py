@@ -22,7 +22,7 @@ from metisfl.api import (
     UpdateDocument,
 )
 from metisfl.api.documents import MAX_ACTIVITIES
-from metisfl.downloads import SHA256_HEADER
+from metisfl.host.downloads import SHA256_HEADER
 from metisfl.page import headers as page_headers
 from metisfl.page import live_page
 from metisfl_controller.conductor.conductor import Conductor

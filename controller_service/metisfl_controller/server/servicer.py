@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator
 import grpc
 from google.protobuf.message import DecodeError
 
+from metisfl.federation.terms import secure_aggregation_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.terms import secure_aggregation_of
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS, MAX_HELD_TASKS, PROTOCOL_VERSION

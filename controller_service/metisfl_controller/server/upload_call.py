@@ -20,7 +20,7 @@ from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.unsent import FrozenTensors
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.security.gate import Gate
 from metisfl_controller.server.calls import STALLED_SECONDS, Context, abort, first_message, holder, next_message
 from metisfl_controller.state.registry import Learner, UnknownLeaseError

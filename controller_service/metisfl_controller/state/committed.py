@@ -7,7 +7,7 @@ from collections.abc import Callable, Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from metisfl.disks import disk_errors
+from metisfl.host.disks import disk_errors
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer, Layout
@@ -17,11 +17,11 @@ from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.aggregation.mapped import mapped_zeros
 from metisfl_controller.aggregation.memory import ModelMemory
 from metisfl_controller.open_files import wait_for_free_files
-from metisfl_controller.rounds.evaluation import Mean
+from metisfl_controller.rounds.bookkeeping.selector import History
+from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import RecordMetrics
-from metisfl_controller.rounds.selection.selector import History
-from metisfl_controller.rounds.tasks import TaskId
-from metisfl_controller.rounds.termination.termination import Observed
+from metisfl_controller.rounds.values.evaluation import Mean
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.store import Store

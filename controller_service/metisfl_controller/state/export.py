@@ -19,7 +19,7 @@ from typing import BinaryIO
 import metisfl
 from metisfl.archive import Manifest, Member, archive_bytes, write
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.rule_states import StoredState, maker_of

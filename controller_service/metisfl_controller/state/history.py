@@ -7,9 +7,9 @@ import sqlite3
 from collections.abc import Mapping
 
 from metisfl.spec.termination import MetricSource
-from metisfl_controller.rounds.evaluation import EvaluationReport, Mean
-from metisfl_controller.rounds.termination.termination import Observed
-from metisfl_controller.rounds.training_report import TrainingReport
+from metisfl_controller.rounds.bookkeeping.termination import Observed
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.records import LearnerEvaluation, RoundRecord
 
 

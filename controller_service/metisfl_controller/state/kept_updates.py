@@ -9,7 +9,7 @@ from pathlib import Path
 
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.models import remove_unfinished, write_model
 
 _SUFFIX = ".safetensors"

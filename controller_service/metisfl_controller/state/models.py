@@ -18,8 +18,8 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.durability import make_directory, sync
-from metisfl.machine import sync_data
+from metisfl.host.durability import make_directory, sync
+from metisfl.host.platforms import sync_data
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import Place, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, release

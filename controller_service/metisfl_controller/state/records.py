@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from metisfl.archive.manifest import model_file
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import UnsentTensors
-from metisfl_controller.rounds.training_report import TrainingReport
+from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 class StateError(RuntimeError):

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import NoReturn
 
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors

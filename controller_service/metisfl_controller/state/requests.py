@@ -7,7 +7,7 @@ from pathlib import Path
 from pydantic import BaseModel, ConfigDict, ValidationError
 
 from metisfl.api.requests import RoundRequest
-from metisfl.files import write_text
+from metisfl.host.files import write_text
 
 
 class StoredRequest(BaseModel):

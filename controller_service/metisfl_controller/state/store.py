@@ -21,16 +21,16 @@ from typing import Any, BinaryIO
 import metisfl
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
-from metisfl.disks import disk_errors
-from metisfl.durability import make_directory
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
+from metisfl.host.disks import disk_errors
+from metisfl.host.durability import make_directory
 from metisfl.proto.v1 import model_pb2
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
-from metisfl_controller.rounds.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import MaskedSum
-from metisfl_controller.rounds.termination.termination import Observed
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
 from metisfl_controller.state.database import connect
 from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage

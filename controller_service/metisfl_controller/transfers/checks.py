@@ -14,7 +14,7 @@ from metisfl.wire.limits import MAX_COUNT, MAX_METRIC_NAME, MAX_METRICS, METRIC_
 from metisfl.wire.sections import Sections
 from metisfl.wire.tensor_files import RESERVED_NAME
 from metisfl.wire.unsent import UnsentTensors
-from metisfl_controller.rounds.tasks import Kind
+from metisfl_controller.rounds.values.tasks import Kind
 
 _METRIC_NAME = re.compile(METRIC_NAME)
 

@@ -12,8 +12,8 @@ import os
 from pathlib import Path
 from typing import BinaryIO
 
-from metisfl.durability import sync
-from metisfl.machine import reserve, sync_data
+from metisfl.host.durability import sync
+from metisfl.host.platforms import reserve, sync_data
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.frames import ChunkFrame
 from metisfl.wire.layout import LayoutError
@@ -21,7 +21,7 @@ from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.tensor_files import header, nbytes_of, widest_first
 from metisfl.wire.unsent import FrozenSection, FrozenTensors, UnsentTensors
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES
-from metisfl_controller.rounds.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.transfers.checks import UploadError
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from metisfl.api.access import token_headers
-from metisfl.downloads import DownloadError
+from metisfl.host.downloads import DownloadError
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
 

@@ -8,7 +8,7 @@ from typing import BinaryIO
 
 import httpx
 
-from metisfl.downloads import SHA256_HEADER, DownloadError
+from metisfl.host.downloads import SHA256_HEADER, DownloadError
 from metisfl.logs import ContextLogger
 
 ATTEMPTS = 6

@@ -16,7 +16,7 @@ from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.memory import ModelMemory
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.checks import check_report, declared_sections, declared_unsent_tensors
 from metisfl_controller.transfers.staging import Place, StagingPool, remove_left_overs

@@ -7,8 +7,8 @@ from typing import Annotated, Self
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError, model_validator
 
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.formats import FIRST_STATE, NewerFormatError, newest_state
-from metisfl.partitions import PartitionPlan
 
 MANIFEST = "metisfl-archive.json"
 HISTORY = "history.sqlite"

@@ -15,7 +15,7 @@ from typing import BinaryIO, Protocol
 from metisfl.archive.history import check_history
 from metisfl.archive.manifest import HISTORY, MANIFEST, MAX_MANIFEST_BYTES, MODELS, ArchiveError, Manifest, Member
 from metisfl.archive.writing import PIECE_BYTES, padded
-from metisfl.durability import sync
+from metisfl.host.durability import sync
 
 UNFINISHED = "restoring"
 """Subfolder of the state directory in which an archive is unpacked. No controller starts while it exists."""

@@ -35,7 +35,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
       metisfl export digits -n hospital -o backups/digits.tar
     """
     from metisfl.archive import ArchiveError
-    from metisfl.local.progress.formatting import size
+    from metisfl.display.formatting import size
 
     target = output or Path(f"{name}.tar")
     with connected_cluster(kube_context, namespace) as cluster:

@@ -10,7 +10,7 @@ import click
 from metisfl.cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
-    from metisfl.bundle import Bundle
+    from metisfl.sites.bundle import Bundle
 
 
 @click.command(short_help="Write the bundle with which a site joins.")
@@ -45,8 +45,8 @@ def bundle(
     with connected_cluster(kube_context, namespace) as cluster:
         from pydantic import ValidationError
 
-        from metisfl.bundle import bundle_yaml, write_bundle
         from metisfl.cluster.bundles import bundle_of
+        from metisfl.sites.bundle import bundle_yaml, write_bundle
 
         try:
             made = bundle_of(cluster, name, group, endpoint)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from metisfl.extras import lacking
+from metisfl.host.extras import lacking
 
 
 def require(extra: str, *modules: str) -> None:

@@ -15,8 +15,8 @@ from metisfl.cli.parameters import parameters_option
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from metisfl.bundle import Bundle
-    from metisfl.site import Site
+    from metisfl.sites.bundle import Bundle
+    from metisfl.sites.environment import Site
 
 _SITES = Path("metisfl-sites")
 
@@ -126,9 +126,9 @@ def join(
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
-    from metisfl.bundle import BundleError, read_bundle
     from metisfl.cli.extras import require
-    from metisfl.site import Site, SiteError, environment
+    from metisfl.sites.bundle import BundleError, read_bundle
+    from metisfl.sites.environment import Site, SiteError, environment
     from metisfl.variables import LearnerVariable
 
     if (identity is None) != (peers is None):
@@ -181,9 +181,9 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     from rich.console import Console
 
     from metisfl.cli.extras import require
-    from metisfl.extras import LOCAL
-    from metisfl.local.folder import RunFolderError
-    from metisfl.local.progress.choice import display_for
+    from metisfl.display.choice import display_for
+    from metisfl.host.extras import LOCAL
+    from metisfl.local.folder.run_folder import RunFolderError
     from metisfl.local.site_group import SiteGroup, TermsError, run_site_group
     from metisfl.spec import SpecError
     from metisfl.variables import LearnerVariable

@@ -44,8 +44,8 @@ def get(name: str, output: Path, namespace: str | None, kube_context: str | None
       metisfl model get digits
       metisfl model get digits -n hospital -o digits.safetensors --version 7
     """
-    from metisfl.downloads import DownloadError
-    from metisfl.local.progress.formatting import size
+    from metisfl.display.formatting import size
+    from metisfl.host.downloads import DownloadError
 
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl.cluster.controller import fetch_model

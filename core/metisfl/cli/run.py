@@ -15,8 +15,8 @@ import click
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from metisfl.local.folder import RunFolder
-    from metisfl.local.outcome import Outcome
+    from metisfl.local.folder.run_folder import RunFolder
+    from metisfl.local.results.outcome import Outcome
 
 
 @click.command(short_help="Run a federation on this machine.")
@@ -95,7 +95,7 @@ def run(
       metisfl run federation.yaml --from digits.tar
     """
     from metisfl.cli.extras import require
-    from metisfl.extras import LOCAL
+    from metisfl.host.extras import LOCAL
 
     require("local", *LOCAL)
     if resume and output is None:
@@ -106,12 +106,12 @@ def run(
         )
     from rich.console import Console
 
-    from metisfl.disks import DiskError
+    from metisfl.host.disks import DiskError
 
     with _without_pydantic_plugins():
         from metisfl.local.definition import Definition, DefinitionError
-    from metisfl.local.folder import RunFolder, RunFolderError
-    from metisfl.local.progress.choice import display_for
+    from metisfl.display.choice import display_for
+    from metisfl.local.folder.run_folder import RunFolder, RunFolderError
 
     console = Console(stderr=as_json)
     try:
@@ -161,14 +161,14 @@ class _DiskFailed(click.ClickException):
 
 
 def _resume_command(file: Path, overrides: tuple[str, ...], folder: RunFolder) -> str:
-    from metisfl.local.outcome import shown_path
+    from metisfl.local.results.outcome import shown_path
 
     changes = [part for override in overrides for part in ("--set", override)]
     return shlex.join(["metisfl", "run", str(file), *changes, "--output", shown_path(folder.root), "--resume"])
 
 
 def _print_result(console: Console, folder: RunFolder, outcome: Outcome, resume_command: str) -> None:
-    from metisfl.local.outcome import result_lines
+    from metisfl.local.results.outcome import result_lines
 
     for line in result_lines(outcome, folder, resume_command):
         console.print(line, highlight=False, markup=False, soft_wrap=True)

@@ -32,7 +32,7 @@ def validate(context: click.Context, files: tuple[Path, ...]) -> None:
 
 
 def _validate(path: Path) -> int:
-    from metisfl.local.progress.formatting import shape
+    from metisfl.display.formatting import shape
     from metisfl.spec import FederationFile, SpecError
 
     try:

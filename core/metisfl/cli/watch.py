@@ -38,7 +38,7 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
 
     from rich.console import Console
 
-    from metisfl.local.progress.choice import display_for
+    from metisfl.display.choice import display_for
     from metisfl.spec import SpecError
 
     display = display_for(Console())

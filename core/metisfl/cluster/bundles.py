@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from metisfl.bundle import Bundle, BundleSpec, BundleTls, make_bundle
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl.cluster.controller import content
 from metisfl.cluster.federations import federation
-from metisfl.cluster.names import bootstrap_secret
+from metisfl.federation.names import bootstrap_secret
+from metisfl.sites.bundle import Bundle, BundleSpec, BundleTls, make_bundle
 from metisfl.spec import LearnerGroup, SpecError, parse_federation
 from metisfl.spec.expose import ExposeType
 from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE, KeyPair, PemError, flaw, read_certificates

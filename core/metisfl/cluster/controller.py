@@ -17,9 +17,9 @@ from metisfl.archive import Manifest, verify
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl.cluster.federations import federation
 from metisfl.cluster.formatting import main_condition
-from metisfl.cluster.names import controller_name, token_secret
-from metisfl.downloads import SHA256_HEADER, save
-from metisfl.durability import sync
+from metisfl.federation.names import controller_name, token_secret
+from metisfl.host.downloads import SHA256_HEADER, save
+from metisfl.host.durability import sync
 
 T = TypeVar("T")
 

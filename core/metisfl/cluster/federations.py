@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
-from metisfl.cluster.names import LABEL_FEDERATION
+from metisfl.federation.names import LABEL_FEDERATION
 from metisfl.spec import API_GROUP, API_VERSION, PLURAL
 
 _GROUP = f"/apis/{API_GROUP}/{API_VERSION}"

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from metisfl.aggregator import group_name
-from metisfl.local.progress.formatting import duration
+from metisfl.display.formatting import duration
+from metisfl.federation.groups import group_name
 
 Json = Mapping[str, Any]
 

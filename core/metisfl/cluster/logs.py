@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from metisfl.cluster.access import Cluster, ClusterError, RefusedError
 from metisfl.cluster.controller import progress
-from metisfl.cluster.names import controller_name
+from metisfl.federation.names import controller_name
 
 # Fields of a JSON log line that are printed first, or without their names.
 _HEAD = ("time", "level", "logger", "message", "federation")

@@ -15,7 +15,7 @@ from metisfl.api.access import TOKEN_HEADER, page_address, why_foreign
 from metisfl.cluster.access import Cluster, ClusterError
 from metisfl.cluster.controller import open_model
 from metisfl.cluster.live_view import LiveView
-from metisfl.downloads import SHA256_HEADER
+from metisfl.host.downloads import SHA256_HEADER
 from metisfl.page import headers, live_page
 
 _MODEL = re.compile(r"/v1/models/([0-9]{1,15})")

@@ -11,7 +11,7 @@ from uuid import uuid4
 
 from metisfl.archive import Manifest
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
-from metisfl.cluster.names import PLAN_ANNOTATION
+from metisfl.federation.names import PLAN_ANNOTATION
 
 _PORT = 8080
 _USER = 10001

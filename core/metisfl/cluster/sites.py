@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
 from metisfl.cluster.formatting import in_columns
-from metisfl.local.progress.formatting import number
+from metisfl.display.formatting import number
 
 NOTHING = (
     "no learner's own metrics are known yet: none has evaluated a version, or all keep their metrics to themselves"

@@ -1,4 +1,4 @@
-"""Follows a federation until it ends, on any display of `metisfl.local.progress`."""
+"""Follows a federation until it ends, on any display of `metisfl.display`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.rounds import RoundLog
 from metisfl.cluster.access import ClusterError, Json
 from metisfl.cluster.formatting import holds, main_condition
-from metisfl.local.progress.display import Display, Snapshot
+from metisfl.display.interface import Display, Snapshot
 from metisfl.spec import parse_federation
 
 POLL_SECONDS = 1.0

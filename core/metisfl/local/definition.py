@@ -8,20 +8,20 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
-from metisfl.disks import disk_errors
-from metisfl.entrypoints import suggest_entrypoint
+from metisfl.display.interface import Display
+from metisfl.host.disks import disk_errors
+from metisfl.host.platforms import usable_processors
 from metisfl.local.browser import open_page
-from metisfl.local.data_paths import with_data_paths
-from metisfl.local.folder import RunFolder, new_folder
-from metisfl.local.initial_model import with_initial_model
-from metisfl.local.outcome import Outcome
+from metisfl.local.folder.run_folder import RunFolder, new_folder
+from metisfl.local.inputs.data_paths import with_data_paths
+from metisfl.local.inputs.initial_model import with_initial_model
 from metisfl.local.plan import HostSettings
-from metisfl.local.progress.display import Display
-from metisfl.local.report import write_report
+from metisfl.local.results.outcome import Outcome
+from metisfl.local.results.report import write_report
 from metisfl.local.run import run_federation
 from metisfl.local.session import Limits
-from metisfl.machine import usable_processors
 from metisfl.spec import Federation, FederationFile, SpecError
+from metisfl.spec.entrypoints import suggest_entrypoint
 
 RUNS = Path("metisfl-runs")
 

@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from metisfl.aggregator import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
-from metisfl.local.folder import RunFolder
-from metisfl.local.processes import Launch
-from metisfl.search_path import python_path
+from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
+from metisfl.host.search_path import python_path
+from metisfl.local.folder.run_folder import RunFolder
+from metisfl.local.processes.group import Launch
 from metisfl.spec import Federation
 from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 

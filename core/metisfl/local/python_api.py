@@ -11,15 +11,15 @@ from typing import Any
 
 from rich.console import Console
 
-from metisfl.disks import DiskError
-from metisfl.extras import LOCAL, lacking
+from metisfl.display.choice import display_for
+from metisfl.host.disks import DiskError
+from metisfl.host.extras import LOCAL, lacking
 from metisfl.local.definition import Definition, DefinitionError
-from metisfl.local.folder import RunFolder, RunFolderError
-from metisfl.local.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
-from metisfl.local.outcome import result_lines, shown_path
-from metisfl.local.progress.choice import display_for
-from metisfl.local.record import RunRecord
-from metisfl.local.result import RunResult, as_data_frame, metrics_table
+from metisfl.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl.local.inputs.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
+from metisfl.local.results.outcome import result_lines, shown_path
+from metisfl.local.results.record import RunRecord
+from metisfl.local.results.result import RunResult, as_data_frame, metrics_table
 from metisfl.local.session import Limits
 from metisfl.spec import FederationFile, SpecError
 from metisfl.variables import LearnerVariable

@@ -10,17 +10,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
-from metisfl.files import write_text
-from metisfl.local.folder import RunFolder
-from metisfl.local.interrupts import Interrupted, Interrupts
-from metisfl.local.outcome import FailedProcess, Outcome
+from metisfl.display.formatting import evaluators_name
+from metisfl.display.interface import Display
+from metisfl.host.files import write_text
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import HostSettings, learners_environment
-from metisfl.local.processes import Launch, ProcessGroup
-from metisfl.local.progress.display import Display
-from metisfl.local.progress.formatting import evaluators_name
-from metisfl.local.record import RunRecord, installed_versions
+from metisfl.local.processes.group import Launch, ProcessGroup
+from metisfl.local.processes.interrupts import Interrupted, Interrupts
+from metisfl.local.processes.supervisor import ProcessFailedError, Supervisor
+from metisfl.local.results.outcome import FailedProcess, Outcome
+from metisfl.local.results.record import RunRecord, installed_versions
 from metisfl.local.session import Findings, Limits, RunFailedError, Session
-from metisfl.local.supervisor import ProcessFailedError, Supervisor
 from metisfl.spec import Federation
 
 ReportWriter = Callable[[RunRecord, Path], None]

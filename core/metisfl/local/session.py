@@ -21,19 +21,19 @@ from metisfl.api import (
 )
 from metisfl.api.access import page_address
 from metisfl.api.changes import evaluated_version
+from metisfl.api.client import ControllerClient, UnreachableError
 from metisfl.api.rounds import RoundLog, read_rounds
-from metisfl.disks import disk_errors
-from metisfl.downloads import DownloadError
-from metisfl.local.bundles import write_bundles
-from metisfl.local.client import ControllerClient, UnreachableError
-from metisfl.local.folder import RunFolder
-from metisfl.local.outcome import shown_path
+from metisfl.display.formatting import plural
+from metisfl.display.interface import Display, Snapshot
+from metisfl.host.disks import disk_errors
+from metisfl.host.downloads import DownloadError
+from metisfl.local.folder.bundles import write_bundles
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import CONTROLLER, Endpoints, HostSettings, controller_launch, learner_launches
-from metisfl.local.processes import Launch
-from metisfl.local.progress.display import Display, Snapshot
-from metisfl.local.progress.formatting import plural
-from metisfl.local.restarts import decide_controller, decide_evaluator, decide_learner
-from metisfl.local.supervisor import Supervisor
+from metisfl.local.processes.group import Launch
+from metisfl.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
+from metisfl.local.processes.supervisor import Supervisor
+from metisfl.local.results.outcome import shown_path
 from metisfl.spec import Federation
 from metisfl.variables import LearnerVariable
 

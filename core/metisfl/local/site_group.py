@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from metisfl.aggregator import ENTRYPOINT, LEARNERS
-from metisfl.local.folder import RunFolder
-from metisfl.local.marker import MARKER
-from metisfl.local.outcome import Outcome
+from metisfl.display.interface import Display
+from metisfl.federation.groups import ENTRYPOINT, LEARNERS
+from metisfl.host.platforms import usable_processors
+from metisfl.local.folder.marker import MARKER
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import HostSettings
-from metisfl.local.processes import Launch
-from metisfl.local.progress.display import Display
+from metisfl.local.processes.group import Launch
+from metisfl.local.results.outcome import Outcome
 from metisfl.local.run import run_federation
 from metisfl.local.session import Limits
-from metisfl.machine import usable_processors
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, parse_federation
 from metisfl.variables import LearnerVariable
 
@@ -47,7 +47,7 @@ class SiteGroup:
     import_path: Path
 
     def federation(self, terms: Mapping[str, Any], parent: str) -> Federation:
-        """The group's federation. `terms`: as printed by `metisfl_learner.terms`. `parent`: the aggregator's group."""
+        """The group's federation, from what `metisfl_learner.aggregator.terms` prints and the aggregator's group."""
         groups: list[dict[str, Any]] = [{"name": LEARNERS, "replicas": self.learners}] if self.learners else []
         if self.others:
             groups.append({"name": OTHERS, "external": True, "maxLearners": self.others})
@@ -71,7 +71,7 @@ class SiteGroup:
 
 
 def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Display) -> Outcome:
-    """Run until the federation has ended. `variables`: environment of the aggregator, see `metisfl.site`.
+    """Run until the federation has ended. `variables`: environment of the aggregator, see `metisfl.sites.environment`.
 
     Raises TermsError, SpecError, RunFolderError, DiskError and OSError.
     """
@@ -107,7 +107,7 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
 
 
 def _terms(variables: Mapping[str, str]) -> Mapping[str, Any]:
-    command: Sequence[str] = (sys.executable, "-P", "-m", "metisfl_learner.terms")
+    command: Sequence[str] = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
     asked = subprocess.run(command, env=dict(variables), stdout=subprocess.PIPE, text=True, check=False)
     if asked.returncode:
         raise TermsError(asked.returncode)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.api.changes import SettingsDocument, TargetDocument
-from metisfl.local.progress.formatting import goal, shape
+from metisfl.display.formatting import goal, shape
 from metisfl.spec import Federation
 from metisfl.spec.documents import yaml_text
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import yaml
 
-from metisfl.files import TextError, read_text
+from metisfl.host.files import TextError, read_text
 from metisfl.spec.problems import SpecError, path_text, shown
 from metisfl.spec.typed import TypedMapping
 from metisfl.spec.yaml_types import STANDARD_TAG, Dumper, Loader

@@ -40,7 +40,7 @@ def check(context: click.Context, target: str, learner: str | None, parameters: 
     """
     require("learner", "threadpoolctl")
     from metisfl_learner.commands.learners import failures_shown, federation_of, read_federation
-    from metisfl_learner.trial_report import results
+    from metisfl_learner.commands.trial_report import results
 
     if target.endswith(".py"):
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")

@@ -13,14 +13,14 @@ from tempfile import TemporaryDirectory
 import click
 
 from metisfl import logs
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.host.search_path import put_standard_library_first
 from metisfl.local.definition import Definition, DefinitionError
-from metisfl.local.folder import RunFolder
-from metisfl.partitions import PartitionPlan
-from metisfl.search_path import put_standard_library_first
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, SpecError, parse_federation
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.learner import LearnerContext, PartitionPlace
-from metisfl_learner.loading import IMPORTING
+from metisfl_learner.user_code.loading import IMPORTING
 
 _PACKAGE = str(Path(__file__).parent.parent)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from metisfl.extras import lacking
+from metisfl.host.extras import lacking
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _NAME = "my-federation"

@@ -27,8 +27,8 @@ def partitions(context: click.Context, file: Path, parameters: dict[str, str]) -
     """
     require("learner", "threadpoolctl")
     from metisfl_learner.commands.learners import failures_shown, learners_of, read_federation
-    from metisfl_learner.loading import construct, load_class
-    from metisfl_learner.partition_chart import DataShare, drawn
+    from metisfl_learner.commands.partition_chart import DataShare, drawn
+    from metisfl_learner.user_code.loading import construct, load_class
 
     federation = read_federation(context, file)
     entrypoint = federation.spec.learner.entrypoint

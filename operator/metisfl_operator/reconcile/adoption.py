@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import KIND
 from metisfl_operator import names
 from metisfl_operator.kube import Kube, KubeError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl_operator import names
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start

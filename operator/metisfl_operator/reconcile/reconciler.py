@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from metisfl.partitions import PartitionPlan, PlanError
+from metisfl.federation.partitions import PartitionPlan, PlanError
 from metisfl.spec import KIND, Federation, SpecError, parse_federation
 from metisfl.spec.constraints import immutable_changes
 from metisfl.spec.federation import MANAGER

@@ -3,8 +3,8 @@ deleted."""
 
 from __future__ import annotations
 
-from metisfl.cluster.names import PLAN_ANNOTATION as PLAN_ANNOTATION
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.names import PLAN_ANNOTATION as PLAN_ANNOTATION
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import API_GROUP, Federation
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata

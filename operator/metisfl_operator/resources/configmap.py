@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from metisfl.api.configuration import configuration_digest
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
 from metisfl.spec.pods import PodOptions
 from metisfl_operator import names

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from metisfl.aggregator import ENTRYPOINT, groups_of
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.groups import ENTRYPOINT, groups_of
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable

@@ -27,7 +27,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tls.authority import new_key
 from metisfl.tls.requests import make_request
 from metisfl.wire import rpc
-from metisfl_learner.security import Trust
+from metisfl_learner.connection.certificates import Trust
 
 trust = Trust.read(Path(os.environ["METISFL_TLS_DIR"]))
 address = os.environ["METISFL_CONTROLLER"]

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import numpy as np
 
-from metisfl.files import write_private
+from metisfl.host.files import write_private
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout, TensorSpec, aligned_zeros
 from metisfl_controller.aggregation.contributions import Contributions
 from metisfl_controller.output.urls import open_destination
-from metisfl_controller.rounds.tasks import TaskId
+from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.security.ledger import Issued
 from metisfl_controller.security.store import SecurityStore
 from metisfl_controller.state.kept_updates import KeptUpdates

@@ -15,7 +15,7 @@ import pytest
 
 from metisfl.archive import ArchiveError, unpack
 from metisfl.archive.reading import UNFINISHED
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl_controller.state.export import export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store

@@ -23,7 +23,7 @@ import httpx
 import pytest
 from h2.exceptions import ProtocolError
 
-from metisfl.local.certificates import CertificateFolder
+from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.tls.names import server_name
 from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from metisfl.wire import rpc

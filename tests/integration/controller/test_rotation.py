@@ -16,16 +16,16 @@ import pytest
 from cryptography import x509
 
 from metisfl import logs
-from metisfl.local.certificates import CertificateFolder
+from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
-from metisfl_learner.client import ControllerClient
-from metisfl_learner.execution import prepare
+from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import LearnerContext, PartitionPlace
-from metisfl_learner.security import CertificateStore
-from metisfl_learner.session import Session
-from metisfl_learner.worker import Worker
+from metisfl_learner.session.loop import Session
+from metisfl_learner.tasks.execution import prepare
+from metisfl_learner.user_code.worker import Worker
 from tests.integration.local.line_learner import LineLearner
 
 UID = "0b0c2c33-3b3a-4e6f-9f0a-222222222222"

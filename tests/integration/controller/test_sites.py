@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from metisfl.bundle import BundleSpec, make_bundle, write_bundle
+from metisfl.sites.bundle import BundleSpec, make_bundle, write_bundle
 from tests.integration.controller.conftest import until
 from tests.integration.controller.proxy import Proxy, proxying
 

@@ -339,11 +339,11 @@ def launch(tmp_path: Path) -> Iterator[Launch]:
 def attach() -> Callable[..., Any]:
     """An async context manager that runs a Session for a Learner class in this process."""
     from metisfl import logs
-    from metisfl_learner.client import ControllerClient
-    from metisfl_learner.execution import prepare
+    from metisfl_learner.connection.client import ControllerClient
     from metisfl_learner.learner import LearnerContext, PartitionPlace
-    from metisfl_learner.session import Session
-    from metisfl_learner.worker import Worker
+    from metisfl_learner.session.loop import Session
+    from metisfl_learner.tasks.execution import prepare
+    from metisfl_learner.user_code.worker import Worker
 
     @asynccontextmanager
     async def run(

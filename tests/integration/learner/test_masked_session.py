@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult, execution
+from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
+from metisfl_learner.tasks import execution
 from tests.integration.learner.conftest import WAIT_SECONDS
 from tests.integration.learner.test_session import contents, train
 

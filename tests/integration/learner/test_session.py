@@ -14,7 +14,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire import frames
 from metisfl.wire.capabilities import Capability, Need
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from metisfl_learner.client import ControllerClient
+from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
 
 # More than two chunks.

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.local.record import RunRecord
+from metisfl.local.results.record import RunRecord
 
 DIGITS = Path(__file__).parents[3] / "examples" / "digits" / "federation.yaml"
 ROUNDS = 25

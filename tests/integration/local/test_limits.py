@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from metisfl.local.folder import RunFolder
-from metisfl.local.outcome import Outcome
+from metisfl.display.interface import Snapshot
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import HostSettings
-from metisfl.local.progress.display import Snapshot
-from metisfl.local.record import RunRecord
+from metisfl.local.results.outcome import Outcome
+from metisfl.local.results.record import RunRecord
 from metisfl.local.run import ReportWriter, run_federation
 from metisfl.local.session import Limits
 from metisfl.spec import Federation, load_federation
@@ -82,7 +82,7 @@ def test_a_learner_that_stays_after_the_end_is_stopped_and_the_run_is_complete(t
 
 
 def test_a_learner_that_dies_again_and_again_ends_the_run(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("metisfl.local.restarts._FIRST_DELAY_SECONDS", 0.01)
+    monkeypatch.setattr("metisfl.local.processes.restarts._FIRST_DELAY_SECONDS", 0.01)
     outcome, notes = run_with(tmp_path, {"learners": {"silo-b-0": {"signal": 11}}}, Limits(stop=1, poll=0.05))
     assert outcome.exit_code == 1
     assert outcome.message == "silo-b-0 ended: it was killed by SIGSEGV, after 5 restarts"

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from metisfl.local.record import RunRecord
+from metisfl.local.results.record import RunRecord
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.aggregation import AggregationRule
 

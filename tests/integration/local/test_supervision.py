@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.local.record import RunRecord
-from metisfl.machine import usable_processors
+from metisfl.host.platforms import usable_processors
+from metisfl.local.results.record import RunRecord
 from tests.integration.local.runs import Run, Starter, alive, eventually, report_data
 
 SLOW = {"round_seconds": 0.3}

@@ -18,7 +18,7 @@ from kubernetes import config
 from metisfl.archive import verify
 from metisfl.cluster.access import Cluster, ClusterError
 from metisfl.cluster.restoring import Archive, Claim, restore
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from tests.integration.operator.conftest import eventually, free_port
 from tests.integration.operator.world import World
 from tests.unit.archive.test_archive import CONTENTS, archive

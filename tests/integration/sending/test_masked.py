@@ -14,7 +14,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
-from metisfl_learner.masking import UpdateMasker
+from metisfl_learner.privacy.masking import UpdateMasker
 from tests.integration.in_process import SECONDS, controller, federation, learn
 from tests.integration.sending.test_initial_model import saved
 from tests.integration.sending.test_sending import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run

@@ -18,7 +18,7 @@ import pytest
 
 from metisfl.archive import ArchiveError, Manifest, Member, archive_bytes, unpack, verify, write
 from metisfl.archive.reading import UNFINISHED
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 
 MODELS = {"models/v000006.safetensors": b"", "models/v000007.safetensors": bytes(range(256)) * 10}
 

@@ -13,7 +13,7 @@ import pytest
 from click.testing import Result
 
 from metisfl.cluster.install import controller_image
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from tests.unit.archive.test_archive import archive
 from tests.unit.cli.api_server import Answer, ApiServer, federation, status
 

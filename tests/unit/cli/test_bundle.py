@@ -14,7 +14,7 @@ from click.testing import Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metisfl.bundle import (
+from metisfl.sites.bundle import (
     Bundle,
     BundleError,
     BundleSpec,
@@ -24,8 +24,8 @@ from metisfl.bundle import (
     read_bundle,
     write_bundle,
 )
-from metisfl.site import Site, SiteError, environment
-from metisfl_learner.settings import Settings
+from metisfl.sites.environment import Site, SiteError, environment
+from metisfl_learner.process.settings import Settings
 
 TLS = BundleTls(
     ca="-----BEGIN CERTIFICATE-----\nca\n",

@@ -16,12 +16,12 @@ from click.testing import Result
 
 from metisfl.api import FederationDocument, FederationState, LearnerDocument, MetricValue
 from metisfl.api.rounds import PAGE
-from metisfl.bundle import read_bundle
-from metisfl.cluster import names
 from metisfl.cluster.access import ClusterError, connect
 from metisfl.cluster.diagnosis import ADVICE, Findings, diagnosis
 from metisfl.cluster.logs import read_log, readable
 from metisfl.cluster.watching import PATIENCE_SECONDS, Watch
+from metisfl.federation import names
+from metisfl.sites.bundle import read_bundle
 from metisfl.spec.crd import crd
 from metisfl.tls.authority import make_client_issuer, make_root
 from metisfl.tls.certificate_set import new_bootstrap

@@ -145,7 +145,7 @@ def test_resume_needs_to_know_what(tmp_path: Path) -> None:
 def test_a_missing_extra_is_named(
     arguments: list[str], missing: str, extra: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("metisfl.extras.find_spec", lambda name: None if name == missing else find_spec(name))
+    monkeypatch.setattr("metisfl.host.extras.find_spec", lambda name: None if name == missing else find_spec(name))
     result = metisfl(*arguments)
     assert result.exit_code == 1
     assert (

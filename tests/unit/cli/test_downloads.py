@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metisfl.downloads import DownloadError, save
+from metisfl.host.downloads import DownloadError, save
 
 
 @given(chunks=st.lists(st.binary(max_size=100), max_size=10))

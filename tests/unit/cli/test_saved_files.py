@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from metisfl.bundle import bundle_yaml, read_bundle
+from metisfl.sites.bundle import bundle_yaml, read_bundle
 from metisfl.spec import load_federation
 from tests.unit.cli.test_bundle import TLS, bundle
 

@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.evaluation import EvaluationReport
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
-from metisfl_controller.rounds.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from tests.kernels import compile_once
 
 DEADLINE = 100.0

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import logger
-from metisfl.partitions import PartitionPlan
 from metisfl.spec import parse_federation
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
 from metisfl_controller.rounds.plan import Plan

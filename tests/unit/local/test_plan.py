@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from metisfl.local.folder import RunFolder
+from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import Endpoints, HostSettings, controller_launch, learner_launches
 from metisfl.spec import Federation, parse_federation
 from tests.unit.local.samples import YAML

@@ -11,11 +11,11 @@ from typing import Any
 import kubernetes_validate
 import pytest
 
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
 from metisfl_controller.settings import Settings as ControllerSettings
-from metisfl_learner.settings import Settings as LearnerSettings
+from metisfl_learner.process.settings import Settings as LearnerSettings
 from metisfl_operator.reconcile.desired import desired
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed

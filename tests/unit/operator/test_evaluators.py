@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from metisfl.api import EvaluatorDocument, FederationDocument, FederationState, LearnerDocument, MetricValue
-from metisfl.partitions import PartitionPlan
+from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl.spec.status import ConditionType, FederationStatus
 from metisfl_operator import names

@@ -1,0 +1,197 @@
+"""The participants of an open round, and the state of each."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from metisfl_controller.rounds.plan import quorum_of
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.names import failures_in_words
+from metisfl_controller.rounds.values.tasks import TaskId
+
+
+class Standing(Enum):
+    PENDING = auto()
+    """Working on its task, as far as is known."""
+
+    DONE = auto()
+    """Its update counts."""
+
+    LOST = auto()
+    """Disconnected. It is asked again when it returns."""
+
+    FAILED = auto()
+    """Its code returned no usable update. The round needs one update less, unless the learner gets another attempt."""
+
+    EXCLUDED = auto()
+    """Its update was refused. The round needs one update less, and the learner is not asked again in this round."""
+
+    RELEASED = auto()
+    """Disconnected, and no longer part of the federation. The round needs one update less, unless the learner is added
+    again."""
+
+
+_UNCOUNTED = frozenset({Standing.FAILED, Standing.EXCLUDED, Standing.RELEASED})
+"""The round does not wait for their updates, and the quorum refers to the others."""
+
+
+@dataclass
+class Participant:
+    task: TaskId
+    standing: Standing = Standing.PENDING
+    why: str = ""
+    """Why it has no usable update."""
+
+
+@dataclass
+class OpenRound:
+    """Round `number` creates the next version from version `base_version`. Times are on the clock of the machine's
+    `now`.
+
+    All properties are read after every event, so they are computed from counts. Otherwise, a round with a thousand
+    learners would check a thousand participants a thousand times.
+    """
+
+    number: int
+    base_version: int
+    quorum_percent: int
+    started_at: float
+    deadline_at: float
+    over_select: int = 0
+    """Number of learners that were selected in addition to those needed."""
+
+    min_updates: int = 1
+    """Minimum for the quorum, whatever the percentage."""
+
+    attempt: int = 1
+    evaluation: Evaluation | None = None
+    _participants: dict[str, Participant] = field(default_factory=dict)
+    _counts: Counter[Standing] = field(default_factory=Counter)
+    _unreported: set[str] = field(default_factory=set)
+    """Participants that may still report metrics of the base version."""
+
+    @property
+    def participants(self) -> Mapping[str, Participant]:
+        return self._participants
+
+    @property
+    def needed(self) -> int:
+        """Number of updates after which the round closes."""
+        # Participants that no longer count are first subtracted from the additional ones.
+        spared = max(self.over_select, sum(self._counts[each] for each in _UNCOUNTED))
+        return max(self.min_updates, len(self._participants) - spared)
+
+    @property
+    def quorum(self) -> int:
+        return max(self.min_updates, quorum_of(self.needed, self.quorum_percent))
+
+    @property
+    def done(self) -> int:
+        return self._counts[Standing.DONE]
+
+    def assign(self, task: TaskId) -> None:
+        """Add the task's learner to the round, or add it again."""
+        before = self._participants.get(task.learner)
+        if before is not None:
+            self._counts[before.standing] -= 1
+        self._participants[task.learner] = Participant(task)
+        self._counts[Standing.PENDING] += 1
+        self._may_report(task)
+
+    def expects(self, task: TaskId) -> bool:
+        """Whether this task's result would count, even if the learner was lost in the meantime."""
+        participant = self._participants.get(task.learner)
+        return (
+            participant is not None
+            and participant.task == task
+            and participant.standing in (Standing.PENDING, Standing.LOST)
+        )
+
+    def delivered(self, learner: str) -> None:
+        """A participant's update counts."""
+        self._set(learner, Standing.DONE)
+
+    def stands(self, learner: str, standing: Standing, why: str = "") -> None:
+        """Set the state of a participant that has not delivered. Delivered updates are kept."""
+        participant = self._participants.get(learner)
+        if participant and participant.standing is Standing.PENDING:
+            self._set(learner, standing)
+            participant.why = why
+
+    def release(self, learner: str) -> None:
+        """Do not wait for a lost participant any more."""
+        self._set(learner, Standing.RELEASED)
+
+    def restore(self, learner: str) -> None:
+        """Wait for a released participant again, as for other lost ones."""
+        self._set(learner, Standing.LOST)
+        self._may_report(self._participants[learner].task)
+
+    def reported(self, learner: str, report: EvaluationReport) -> None:
+        """Metrics of the base version have come."""
+        if self.evaluation is not None:
+            self.evaluation.reports[learner] = report
+            self._unreported.discard(learner)
+
+    def having(self, *standings: Standing) -> tuple[str, ...]:
+        """Participants with these states, ordered by name."""
+        return tuple(sorted(name for name, p in self._participants.items() if p.standing in standings))
+
+    @property
+    def has_quorum(self) -> bool:
+        return self.done >= self.quorum
+
+    @property
+    def has_enough(self) -> bool:
+        return self.done >= self.needed
+
+    @property
+    def all_reported(self) -> bool:
+        return not self._counts[Standing.PENDING]
+
+    @property
+    def waits(self) -> bool:
+        """Whether any participant is working on its task, or may return to it."""
+        return self._counts[Standing.PENDING] + self._counts[Standing.LOST] > 0
+
+    @property
+    def lacks_only_released(self) -> bool:
+        """Whether all other participants have delivered."""
+        return self.done + self._counts[Standing.RELEASED] == len(self._participants)
+
+    @property
+    def no_more_updates(self) -> bool:
+        """Whether no participant can still deliver, not even one that might be added again."""
+        return not self.waits and not self._counts[Standing.RELEASED]
+
+    @property
+    def never_worked(self) -> bool:
+        """Whether there has been no update at all, and all participants have failed."""
+        return self.base_version == 0 and 0 < self._counts[Standing.FAILED] == len(self._participants)
+
+    @property
+    def failures(self) -> str:
+        """Errors of participants without a usable update, as text; empty if there are none."""
+        names = self.having(Standing.FAILED, Standing.EXCLUDED)
+        return failures_in_words({name: why for name in names if (why := self._participants[name].why)})
+
+    @property
+    def all_evaluated(self) -> bool:
+        """Whether no connected participant may still report metrics of the base version. Lost participants may return
+        and do so."""
+        return not self._unreported
+
+    def _may_report(self, task: TaskId) -> None:
+        if self.evaluation is not None and self.evaluation.lacks(task):
+            self._unreported.add(task.learner)
+
+    def _set(self, learner: str, standing: Standing) -> None:
+        participant = self._participants[learner]
+        self._counts[participant.standing] -= 1
+        self._counts[standing] += 1
+        participant.standing = standing
+        if standing is Standing.DONE or standing in _UNCOUNTED:
+            self._unreported.discard(learner)

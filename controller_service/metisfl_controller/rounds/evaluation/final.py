@@ -1,0 +1,141 @@
+"""The evaluation of the last version. Learners evaluate it in a separate task, because there is no further round in
+which they would download it. Evaluators get some time to report it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.evaluation.evaluators import Evaluators
+from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+
+@dataclass
+class LearnersPart:
+    """Waits for missing learners until `complete_at`, and for those that were asked until `deadline_at`."""
+
+    learners: Learners
+    evaluation: Evaluation
+    expected: int
+    complete_at: float
+    deadline_at: float
+    _asked: dict[str, TaskId] = field(default_factory=dict)
+    _outstanding: set[str] = field(default_factory=set)
+    """Learners that were asked and have not reported."""
+
+    def ask(self, learner: str) -> None:
+        """Also called again after the learner has reconnected."""
+        version, asked = self.evaluation.version, self._asked.get(learner)
+        self.learners.discard_others(str(asked) if asked else None, self.learners.take_reported(learner))
+        task = self._asked[learner] = asked or self.learners.task(Kind.EVALUATE, version, learner, 1)
+        if learner not in self.evaluation.reports:
+            self._outstanding.add(learner)
+        self.learners.emit(Dispatch(task, version, evaluate=True, deadline=self.deadline_at))
+
+    def reported(self, learner: str, report: EvaluationReport) -> None:
+        self.evaluation.reports[learner] = report
+        self._outstanding.discard(learner)
+
+    def failed(self, task: TaskId) -> None:
+        """Stop waiting for the task's learner. Failures of older tasks are ignored."""
+        if self._asked.get(task.learner) == task:
+            del self._asked[task.learner]
+            self._outstanding.discard(task.learner)
+
+    def done(self, now: float) -> bool:
+        """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
+        ready = self.learners.ready
+        outstanding = any(learner in ready for learner in self._outstanding)
+        expecting = now < self.complete_at and len(ready) < self.expected
+        return now >= self.deadline_at or not (outstanding or expecting or not self.evaluation.reports)
+
+
+@dataclass
+class EvaluatorsPart:
+    """Waits for missing evaluators until `complete_at`, and for connected ones until `deadline_at`."""
+
+    evaluators: Evaluators
+    version: int
+    expected: Collection[str]
+    complete_at: float
+    deadline_at: float
+
+    def done(self, now: float) -> bool:
+        absent = now < self.complete_at and self.missing
+        return now >= self.deadline_at or not (absent or self.evaluators.still_expected(self.version))
+
+    @property
+    def missing(self) -> list[str]:
+        """Evaluators that have not reported."""
+        return self.evaluators.not_reported(self.version, self.expected)
+
+
+@dataclass
+class FinalEvaluation:
+    """`conclusion`: why there are no more rounds. `learners_part`: None if the learners' metrics are already known."""
+
+    conclusion: Conclusion
+    learners_part: LearnersPart | None
+    evaluators_part: EvaluatorsPart
+
+    @classmethod
+    def begin(
+        cls,
+        conclusion: Conclusion,
+        plan: Plan,
+        evaluation: Evaluation | None,
+        learners: Learners,
+        evaluators: Evaluators,
+        version: int,
+        now: float,
+        returning: bool,
+    ) -> FinalEvaluation:
+        """Request the missing reports of this version. `evaluation`: collects those of the learners. `returning`: the
+        controller was restarted, so wait some time for learners to reconnect."""
+        grace = now + plan.gather_grace
+        evaluators_part = EvaluatorsPart(evaluators, version, plan.evaluators, grace, now + plan.evaluator_wait)
+        if evaluation is None:
+            return cls(conclusion, None, evaluators_part)
+        complete_at, deadline_at = grace if returning else now, now + plan.round_deadline
+        learners_part = LearnersPart(learners, evaluation, plan.expected_learners, complete_at, deadline_at)
+        for learner in by_number(learners.ready):
+            learners_part.ask(learner)
+        return cls(conclusion, learners_part, evaluators_part)
+
+    def appeared(self, learner: str, now: float) -> bool:
+        """A learner is ready. Returns whether it got a task. Evaluators may get more time."""
+        if self.learners_part is None or now >= self.learners_part.deadline_at:
+            return False
+        self.learners_part.ask(learner)
+        return True
+
+    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
+        if self.learners_part is not None and self.learners_part.evaluation.awaits(version):
+            self.learners_part.reported(learner, report)
+
+    def failed(self, task: TaskId) -> None:
+        if self.learners_part is not None:
+            self.learners_part.failed(task)
+
+    def done(self, now: float) -> bool:
+        learners_done = self.learners_part is None or self.learners_part.done(now)
+        return learners_done and self.evaluators_part.done(now)
+
+    def full_conclusion(self, remark: str) -> Conclusion:
+        """The conclusion, with the names of those whose metrics of the last version are missing, and the remark, if
+        any."""
+        message = self.conclusion.message
+        if self.learners_part is not None and not self.learners_part.evaluation.reports:
+            message += "; no learner evaluated the last version in time"
+        if missing := self.evaluators_part.missing:
+            noun = "evaluator" if len(missing) == 1 else "evaluators"
+            message += f"; {noun} {', '.join(missing)} did not evaluate the last version in time"
+        if remark:
+            message += f"; {remark}"
+        return replace(self.conclusion, message=message)

@@ -1,0 +1,44 @@
+"""Records the metrics of each version, and determines whether they end the federation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from metisfl.spec.termination import MetricSource
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.values.evaluation import Evaluation
+
+
+class EvaluationJudge:
+    """For the learners' metrics. Those of evaluators are handled in `evaluators`."""
+
+    def __init__(self, termination: Termination, emit: Callable[[m.Command], None]) -> None:
+        self._termination = termination
+        self._emit = emit
+        self._known: int | None = None
+        self._warned = ""
+
+    def knows(self, version: int | None) -> bool:
+        """Whether this controller has received learners' metrics of this version, the newest."""
+        return version is not None and self._known == version
+
+    def record(self, evaluation: Evaluation, conclusive: bool) -> Conclusion | None:
+        """Record final metrics. Those that are not conclusive are only shown, and cannot end the federation."""
+        evaluation.settled = True
+        if evaluation.reports:
+            self._known = max(evaluation.version, self._known or 0)
+        means = evaluation.means()
+        if not means:
+            return None
+        self._emit(
+            m.RecordMetrics(evaluation.version, means, MetricSource.LEARNERS, conclusive, dict(evaluation.reports))
+        )
+        values = {name: mean.value for name, mean in means.items()}
+        seen = Observed(MetricSource.LEARNERS, evaluation.version, values)
+        conclusion = self._termination.observe(seen) if conclusive else None
+        if (remark := self._termination.remark) and remark != self._warned:
+            self._warned = remark
+            self._emit(m.LogWarning(remark))
+        return conclusion

@@ -1,0 +1,90 @@
+"""Evaluation for training without rounds: one version at a time, by all learners, each after its current task.
+
+Learners are not interrupted while they train. A learner that has delivered first evaluates the version that is
+currently evaluated, even if there are newer ones, and then continues training. So the metrics of a version come from
+all learners. Versions created in the meantime are skipped. The next evaluation starts with the first one that is due
+after this one has ended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+
+class RollingEvaluation:
+    """At most one evaluation is open at a time."""
+
+    def __init__(self, learners: Learners) -> None:
+        self._learners = learners
+        self._evaluation: Evaluation | None = None
+        self._deadline_at = 0.0
+        self._outstanding: set[str] = set()
+        """Learners that were connected when it was opened and have not reported."""
+        self._asked: dict[str, TaskId] = {}
+        """Learners that are evaluating now. They have no other task."""
+
+    def open(self, evaluation: Evaluation, deadline_at: float) -> None:
+        """Has no effect while another one is open."""
+        if self._evaluation is None:
+            self._evaluation, self._deadline_at = evaluation, deadline_at
+            self._outstanding = set(self._learners.ready) - evaluation.reports.keys()
+
+    @property
+    def version(self) -> int | None:
+        return self._evaluation.version if self._evaluation is not None else None
+
+    @property
+    def busy(self) -> Set[str]:
+        return self._asked.keys()
+
+    def lacks(self, learner: str) -> bool:
+        """Whether this learner's report is still needed."""
+        return learner in self._outstanding
+
+    def ask(self, learner: str, round: int) -> None:
+        """The learner must have no other task."""
+        assert self._evaluation is not None
+        version = self._evaluation.version
+        task = self._asked[learner] = self._learners.task(Kind.EVALUATE, version, learner, 1)
+        self._learners.emit(Dispatch(task, round, evaluate=True, deadline=self._deadline_at))
+
+    def asks(self, task: TaskId) -> bool:
+        return self._asked.get(task.learner) == task
+
+    def returned(self, learner: str, running: str) -> None:
+        """A learner has reconnected. It may still be evaluating."""
+        if learner in self._asked and str(self._asked[learner]) != running:
+            del self._asked[learner]
+
+    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
+        if self._evaluation is not None and self._evaluation.awaits(version):
+            self._evaluation.reports[learner] = report
+            self.stop_waiting_for(learner)
+
+    def stop_waiting_for(self, learner: str) -> None:
+        """Do not wait for this learner's report."""
+        self._outstanding.discard(learner)
+        self._asked.pop(learner, None)
+
+    def close(self, now: float) -> Evaluation | None:
+        """The evaluation, once, when all connected learners have reported or the time is over."""
+        evaluation = self._evaluation
+        if evaluation is None or (now < self._deadline_at and self._outstanding & self._learners.ready.keys()):
+            return None
+        self._end()
+        return evaluation
+
+    def abandon(self, reason: str) -> None:
+        for task in self._asked.values():
+            self._learners.discard(task, reason)
+        self._end()
+
+    def _end(self) -> None:
+        self._evaluation = None
+        self._outstanding.clear()
+        self._asked.clear()

@@ -1,0 +1,1 @@
+"""Decisions that the spec configures: selection, termination, weighting and staleness. Pure."""

@@ -1,0 +1,46 @@
+"""Parameters of the protocols SemiSynchronous and Asynchronous."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.spec.protocol import AsynchronousSpec, SemiSynchronousSpec
+from metisfl_controller.rounds.policies.staleness import Weight, weight_of
+
+
+@dataclass(frozen=True)
+class Pacing:
+    """SemiSynchronous: how long learners train."""
+
+    lambda_: float
+    """Training time, as a multiple of the slowest learner's time for one epoch."""
+
+    recompute_every: int
+    """Number of rounds."""
+
+    batch_size: int
+
+    @classmethod
+    def of(cls, spec: SemiSynchronousSpec, batch_size: int) -> Pacing:
+        return cls(float(spec.lambda_), spec.recompute_every_rounds, batch_size)
+
+
+@dataclass(frozen=True)
+class Buffering:
+    """Asynchronous: how a new version is created."""
+
+    size: int
+    """Number of updates."""
+
+    mixing: float
+    """How far a version moves towards updates that are not stale, above 0 and at most 1."""
+
+    weight: Weight
+    """Weight of stale updates."""
+
+    max_staleness: int
+    """Number of versions."""
+
+    @classmethod
+    def of(cls, spec: AsynchronousSpec) -> Buffering:
+        return cls(spec.buffer_size, float(spec.mixing), weight_of(spec.staleness_or_default), spec.max_staleness)

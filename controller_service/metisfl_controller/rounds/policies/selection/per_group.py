@@ -1,0 +1,28 @@
+"""Selects the same number of learners from each group, whatever its size."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+from metisfl_controller.rounds.policies.selection.policy import Candidate
+from metisfl_controller.rounds.policies.selection.round_robin import longest_waiting
+
+
+@dataclass(frozen=True)
+class PerGroup:
+    """Selects `learners` from each group, in turn like RoundRobin, or all if the group is smaller. Extra learners are
+    those that have waited longest among the others, from any group."""
+
+    learners: int
+
+    metric: ClassVar[str | None] = None
+
+    def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
+        taken: dict[str, list[str]] = {}
+        others: list[str] = []
+        for candidate in longest_waiting(ready):
+            members = taken.setdefault(candidate.group, [])
+            (members if len(members) < self.learners else others).append(candidate.learner)
+        return [learner for members in taken.values() for learner in members] + others[:extra]

@@ -1,0 +1,29 @@
+"""Selects a random fraction of the ready learners. Every set of that size has the same probability (FedAvg's fraction
+C, arXiv 1602.05629)."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import ClassVar
+
+from metisfl_controller.rounds.policies.selection.chance import uniform
+from metisfl_controller.rounds.policies.selection.policy import Candidate
+
+
+@dataclass(frozen=True)
+class Random:
+    """Selects ⌈fraction · n⌉ of n learners, at least one: those with the smallest random numbers in this round."""
+
+    fraction: Fraction
+    """Above 0 and at most 1. Exact, so that 0.1 of 10 is one learner, not two."""
+
+    seed: int
+
+    metric: ClassVar[str | None] = None
+
+    def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
+        drawn = sorted((candidate.learner for candidate in ready), key=lambda name: uniform(self.seed, round, name))
+        return drawn[: math.ceil(self.fraction * len(drawn)) + extra]

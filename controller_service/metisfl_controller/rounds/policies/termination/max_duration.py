@@ -1,0 +1,19 @@
+"""Ends a federation after a maximum duration."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+
+
+@dataclass(frozen=True)
+class MaxDuration:
+    seconds: float | None
+    """None: no limit."""
+
+    def judge(self, started_at: float | None, now: float) -> Conclusion | None:
+        """`started_at`: when the first round began, possibly with an earlier controller; None before that."""
+        if self.seconds is None or started_at is None or now - started_at < self.seconds:
+            return None
+        return Conclusion("MaxDurationReached", f"{self.seconds:g} seconds have passed")

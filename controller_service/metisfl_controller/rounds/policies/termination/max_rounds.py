@@ -1,0 +1,18 @@
+"""Ends a federation after a number of committed rounds."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+
+
+@dataclass(frozen=True)
+class MaxRounds:
+    rounds: int
+
+    def judge(self, version: int) -> Conclusion | None:
+        """`version`: the newest one. Round r creates version r."""
+        if version < self.rounds:
+            return None
+        return Conclusion("MaxRoundsReached", f"all {self.rounds} rounds are done")

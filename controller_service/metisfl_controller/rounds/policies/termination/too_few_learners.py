@@ -1,0 +1,36 @@
+"""Ends a federation that has had too few learners for too long."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+
+from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
+from metisfl_controller.rounds.values.names import by_number
+
+
+@dataclass
+class TooFewLearners:
+    """The time starts when there are too few learners, and starts again when the controller restarts, because learners
+    have to reconnect."""
+
+    minimum: int
+    seconds: float | None
+    """None: no limit."""
+    _since: float | None = None
+
+    def judge(self, ready: Collection[str], now: float) -> Conclusion | None:
+        """Call it at every step. `ready`: the learners that are connected and can work."""
+        if self.seconds is None or len(ready) >= self.minimum:
+            self._since = None
+            return None
+        if self._since is None:
+            self._since = now
+        if now - self._since < self.seconds:
+            return None
+        there = f": {', '.join(by_number(ready))}" if ready else ""
+        return Conclusion(
+            "TooFewLearners",
+            f"for {self.seconds:g} seconds fewer than {self.minimum} learners were ready; now {len(ready)}{there}",
+            complete=False,
+        )

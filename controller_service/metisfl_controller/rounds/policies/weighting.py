@@ -1,0 +1,35 @@
+"""The weights w_k of learners' updates in the mean Σ w_k · x_k / Σ w_k.
+
+There is one pure function for each value of `spec.aggregation.weighting`. All return positive, finite numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from metisfl.spec.aggregation import Weighting
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+Weigh = Callable[[TrainingReport], float]
+
+
+def training_examples(report: TrainingReport) -> float:
+    """w_k = n_k, the size of the learner's training data (FedAvg, arXiv 1602.05629)."""
+    return float(report.examples)
+
+
+def completed_batches(report: TrainingReport) -> float:
+    """w_k = the number of optimiser steps, so that learners that had time for more steps have a higher weight."""
+    return float(report.batches)
+
+
+def participants(report: TrainingReport) -> float:
+    """w_k = 1: all learners have the same weight, whatever the size of their data."""
+    return 1.0
+
+
+WEIGHTINGS: Mapping[Weighting, Weigh] = {
+    Weighting.TRAINING_EXAMPLES: training_examples,
+    Weighting.COMPLETED_BATCHES: completed_batches,
+    Weighting.PARTICIPANTS: participants,
+}

@@ -1,0 +1,1 @@
+"""The phases before the first round: waiting for learners, and getting version 0."""

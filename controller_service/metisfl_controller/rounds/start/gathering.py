@@ -1,0 +1,31 @@
+"""Waits for learners before the work begins, so that it does not depend on which pod starts first."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.plan import Plan
+
+
+@dataclass
+class Gathering:
+    """Waits until enough learners are ready, and then some time for the others."""
+
+    learners: Learners
+    plan: Plan
+    _enough_since: float | None = None
+
+    @property
+    def enough(self) -> bool:
+        return len(self.learners.ready) >= self.plan.min_learners
+
+    def done(self, now: float) -> bool:
+        """Call it at every step: the time for the others starts again if there were too few learners in between."""
+        if not self.enough:
+            self._enough_since = None
+            return False
+        if self._enough_since is None:
+            self._enough_since = now
+        everybody = len(self.learners.ready) >= self.plan.expected_learners
+        return everybody or now - self._enough_since >= self.plan.gather_grace

@@ -1,0 +1,57 @@
+"""Gets the initial model, version 0, from the first learner by name, or from the next one if that fails."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.messages import Dispatch
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+
+
+@dataclass
+class InitialModel:
+    """Asks one ready learner at a time for its initial weights. Each has `deadline` seconds."""
+
+    learners: Learners
+    deadline: float
+    _asked: Dispatch | None = None
+    _tried: set[str] = field(default_factory=set)
+    """Learners that failed or took too long. Learners that were lost can be asked again."""
+
+    def ask(self, now: float) -> bool:
+        """Ask the first learner that has not been tried. Returns False if there is none."""
+        candidates = by_number(set(self.learners.ready) - self._tried)
+        if not candidates:
+            return False
+        task = self.learners.task(Kind.INITIALISE, 0, candidates[0], len(self._tried) + 1)
+        self._asked = Dispatch(task, round=0, deadline=now + self.deadline)
+        self.learners.emit(self._asked)
+        return True
+
+    def returned(self, learner: str) -> bool:
+        """A learner has reconnected. Returns whether it is the one that was asked. It is then asked again."""
+        if self._asked is None or self._asked.task.learner != learner:
+            return False
+        self.learners.emit(self._asked)
+        return True
+
+    def expects(self, task: TaskId) -> bool:
+        return self._asked is not None and self._asked.task == task
+
+    def arrived(self) -> None:
+        self._asked = None
+
+    def failed(self, task: TaskId) -> None:
+        if self.expects(task):
+            self._tried.add(task.learner)
+            self._asked = None
+
+    def under_way(self, now: float) -> bool:
+        """Whether the learner that was asked may still deliver."""
+        if self._asked is None or self._asked.task.learner not in self.learners.ready:
+            self._asked = None
+        elif self._asked.deadline is not None and now >= self._asked.deadline:
+            self.learners.discard(self._asked.task, "the initial weights did not arrive in time")
+            self.failed(self._asked.task)
+        return self._asked is not None

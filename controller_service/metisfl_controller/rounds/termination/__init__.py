@@ -1,1 +1,0 @@
-"""Criteria for the end of a federation, with one module for each. Pure. `termination` combines them."""

@@ -1,0 +1,1 @@
+"""Protocol Asynchronous: updates fill a buffer, and each full buffer becomes a version."""

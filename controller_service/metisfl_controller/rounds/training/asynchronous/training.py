@@ -1,0 +1,313 @@
+"""Training without rounds: learners train continuously, and every `size` updates create a new model version.
+
+    size = 1 (FedAsync, arXiv 1903.03934)   x ← (1 − α)·x + α·x_k,   α = mixing · s(τ)
+    size > 1 (FedBuff, arXiv 2106.06639)    x ← x + mixing · Σ_k n_k · s(τ_k) · Δ_k / Σ_k n_k
+
+x_k is the model of learner k, Δ_k the change made by its training, n_k its weight by `spec.aggregation.weighting`
+(without effect for size = 1), and τ_k the number of versions created since its own base.
+
+A learner gets its next task, from the newest version, as soon as it has delivered. It only waits while a version is
+being written. So a fast learner never waits for others, and can have several updates in one version.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Set
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.bookkeeping.participation import Participant
+from metisfl_controller.rounds.evaluation.rolling import RollingEvaluation
+from metisfl_controller.rounds.phases import Resumed
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.parameters import Buffering
+from metisfl_controller.rounds.training.asynchronous.arrivals import Arrivals, update_key
+from metisfl_controller.rounds.training.interface import Close, GiveUp, RoundStatus, SettledEvaluation, Step
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.names import failures_in_words
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+_ATTEMPTS = 1 << 20
+"""Number of seeds for each version."""
+
+_SEEDS = 1 << 32
+"""Upper limit of seeds for NumPy's RandomState and scikit-learn."""
+
+
+class BufferTraining:
+    """Implements `Training`. A round is the filling of one buffer: round n creates version n."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        buffering: Buffering,
+        learners: Learners,
+        emit: Callable[[m.Command], None],
+        resumed: Resumed,
+    ) -> None:
+        self._plan = plan
+        self._learners = learners
+        self._emit = emit
+        self._arrivals = Arrivals(buffering, resumed.version or 0, resumed.counted)
+        self._work: dict[str, set[TaskId]] = {}
+        """Tasks that each learner is working on, or whose results it was asked to send."""
+        self._evaluations = RollingEvaluation(learners)
+        self._failed: dict[str, str] = {}
+        """Learners that get no task until something has changed, because it would fail again, and the reason."""
+        self._attempts: Counter[str] = Counter()
+        """Latest attempt of each learner at the newest version, including those of an earlier controller."""
+        self._begun = self._open = False
+        """A version is being created, and its buffer accepts results."""
+        self._attempt = 1
+        self._began_at = self._waiting_since = 0.0
+        """Start of the current version, and start of the current deadline: the latest result, or another reason to
+        start it again."""
+
+    # ---- what is shown and what is expected
+
+    @property
+    def status(self) -> RoundStatus | None:
+        if not self._begun:
+            return None
+        return RoundStatus(
+            number=self._newest + 1,
+            attempt=self._attempt,
+            participants=len(self._busy | {task.learner for task in self._arrivals.buffer}),
+            contributions=len(self._arrivals.buffer),
+            quorum=self._arrivals.buffering.size,
+            started_at=self._began_at,
+            deadline_at=self._deadline_at,
+        )
+
+    @property
+    def participants(self) -> Mapping[str, Participant]:
+        return {}
+
+    @property
+    def versions(self) -> Set[int]:
+        evaluated = set() if self._evaluations.version is None else {self._evaluations.version}
+        return evaluated | {task.base_version for task in self._tasks}
+
+    def expects(self, task: TaskId) -> bool:
+        return task in self._work.get(task.learner, ())
+
+    def will_expect(self, task: TaskId, version: int | None) -> bool:
+        return False
+
+    def why_late(self, task: TaskId) -> str:
+        if self._arrivals.counted(task):
+            return "this update was already accepted"
+        if self._arrivals.too_old(task):
+            return self._arrivals.why_too_old(task)
+        return "the task is no longer known"
+
+    @property
+    def _newest(self) -> int:
+        return self._arrivals.newest
+
+    @property
+    def _busy(self) -> Set[str]:
+        return self._work.keys() | self._evaluations.busy
+
+    # ---- a version's course
+
+    def adopt(self, plan: Plan) -> None:
+        assert plan.buffering is not None
+        self._plan, self._arrivals.buffering = plan, plan.buffering
+
+    def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
+        self._began_at = now
+        self._begun = self._open = True
+        self._restart_deadline(now)
+        self._emit(m.BeginRound(version + 1))
+        for learner in by_number(name for name, brought in self._learners.ready.items() if brought.tasks):
+            self._take_over_tasks(learner)
+        self._drop_old()
+        if self._plan.evaluates(version):
+            self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
+        self._fold_waiting()
+
+    def next_step(self, now: float, *, last: bool) -> Step | None:
+        if self._arrivals.full:
+            return Close()
+        if last:
+            return None
+        ready = self._learners.ready.keys()
+        all_failed = 0 < len(ready) <= len(self._failed) and ready <= self._failed.keys() - self._busy
+        if all_failed and self._newest == 0 and not self._arrivals.buffer:
+            why = failures_in_words(self._failed)
+            return GiveUp("LearnersFailed", f"every learner failed before any update had arrived: {why}")
+        if now >= self._deadline_at or all_failed:
+            if self._attempt >= self._plan.max_attempts:
+                return GiveUp("NoUpdates", self._no_updates_message)
+            attempt = self._attempt + 1
+            self._restart_deadline(now)
+            self._attempt = attempt
+        for learner in by_number(ready - self._busy - self._failed.keys()):
+            self._give_work(learner)
+        return None
+
+    def commit(self) -> None:
+        self._open = False
+        contributors = tuple(by_number({task.learner for task in self._arrivals.buffer}))
+        self._emit(
+            m.CommitRound(
+                number=self._newest + 1,
+                attempts=self._attempt,
+                started_at=self._began_at,
+                participants=contributors,
+                contributors=contributors,
+                lost=(),
+                tasks=tuple(self._arrivals.buffer),
+            )
+        )
+
+    def committed(self, version: int) -> None:
+        self._begun = False
+        self._attempts.clear()
+        self._arrivals.committed(version)
+
+    def abandon(self, reason: str) -> None:
+        for task in self._tasks:
+            self._learners.discard(task, reason)
+        self._work.clear()
+        self._arrivals.abandon()
+        self._evaluations.abandon(reason)
+        self._begun = self._open = False
+
+    def _restart_deadline(self, now: float) -> None:
+        self._waiting_since, self._attempt = now, 1
+        self._failed.clear()
+
+    @property
+    def _deadline_at(self) -> float:
+        return self._waiting_since + self._plan.round_deadline
+
+    @property
+    def _no_updates_message(self) -> str:
+        missing = ", ".join(by_number(self._busy | self._failed.keys())) or "nobody"
+        arrived, size = len(self._arrivals.buffer), self._arrivals.buffering.size
+        return (
+            f"version {self._newest + 1}: {arrived} of {size} updates arrived, and none in "
+            f"{self._attempt} times {self._plan.round_deadline:g} s; asked: {missing}"
+        )
+
+    # ---- what learners do
+
+    def appeared(self, learner: str, now: float) -> bool:
+        """A running task continues. A result that the learner holds is requested if it can count."""
+        self._work.pop(learner, None)
+        self._failed.pop(learner, None)
+        self._evaluations.returned(learner, self._learners.ready[learner].running)
+        self._take_over_tasks(learner)
+        return self._open or learner in self._busy
+
+    def lost(self, learner: str) -> None:
+        """The result of its task may still arrive."""
+
+    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+        """No round waits for learners here."""
+
+    def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
+        self._done(task)
+        if task.base_version == self._evaluations.version:
+            self._evaluations.stop_waiting_for(task.learner)  # it has begun with that
+        self._arrivals.add(task, report)
+        self._waiting_since, self._attempt = now, 1
+        if self._open:
+            self._fold_waiting()
+
+    def exchanged(self, message: m.Exchanged) -> None:
+        """Masks need rounds, so there are no keys."""
+
+    def rejected(self, task: TaskId, why: str) -> None:
+        self.failed(task, why)
+
+    def failed(self, task: TaskId, why: str) -> None:
+        if self.expects(task) or self._evaluations.asks(task):
+            self._done(task)
+            self._evaluations.stop_waiting_for(task.learner)
+            self._failed[task.learner] = why
+
+    def _fold_waiting(self) -> None:
+        for task, report, scale in self._arrivals.fill():
+            self._emit(m.Fold(task, self._plan.weigh(report), report.batches, scale))
+
+    def _take_over_tasks(self, learner: str) -> None:
+        brought = self._learners.take_reported(learner)
+        for text in brought.tasks:
+            task = _parsed(text)
+            if task is not None and (self._arrivals.counted(task) or self._evaluations.asks(task)):
+                continue  # a result goes when its version is known to be committed; an evaluation goes on
+            if task is None or not self._may_count(task, learner):
+                reason = "its task is no longer needed" if task is None else self.why_late(task)
+                self._emit(m.Discard(learner, text, reason))
+                continue
+            self._work.setdefault(learner, set()).add(task)
+            if task.base_version == self._newest:
+                self._attempts[learner] = max(self._attempts[learner], task.attempt)
+            if text != brought.running:
+                self._dispatch(task, resend=True)
+
+    def _may_count(self, task: TaskId, learner: str) -> bool:
+        ours = task.learner == learner and self._learners.trains_from(task, task.base_version)
+        fits = task.base_version <= self._newest and 0 < task.attempt < _ATTEMPTS
+        awaited = map(update_key, self._work.get(learner, ()))
+        return ours and fits and not self._arrivals.too_old(task) and update_key(task) not in awaited
+
+    def _drop_old(self) -> None:
+        """End tasks from versions that are too old, because their results would not count, and drop results that have
+        become too old while they were waiting."""
+        for task in filter(self._arrivals.too_old, self._tasks):
+            self._learners.discard(task, self.why_late(task))
+            self._done(task)
+        for task in self._arrivals.drop_old():
+            self._emit(m.Drop(task, self._arrivals.why_too_old(task)))
+
+    @property
+    def _tasks(self) -> list[TaskId]:
+        """All running tasks, ordered by learner."""
+        return [task for learner in by_number(self._work) for task in self._work[learner]]
+
+    def _done(self, task: TaskId) -> None:
+        tasks = self._work.get(task.learner, set())
+        tasks.discard(task)
+        if not tasks:
+            self._work.pop(task.learner, None)
+
+    def _give_work(self, learner: str) -> None:
+        if self._evaluations.lacks(learner) and self._evaluations.version != self._newest:
+            self._evaluations.ask(learner, self._newest + 1)
+            return
+        self._attempts[learner] += 1
+        task = self._learners.task(Kind.TRAIN, self._newest, learner, self._attempts[learner])
+        self._work[learner] = {task}
+        self._learners.selector.took_part(learner, self._newest + 1)
+        self._dispatch(task)
+
+    def _dispatch(self, task: TaskId, *, resend: bool = False) -> None:
+        evaluate = self._evaluations.lacks(task.learner) and self._evaluations.version == task.base_version
+        # With the same order of examples, training twice from one version would create the same update twice.
+        seed = (task.base_version * _ATTEMPTS + task.attempt) % _SEEDS
+        self._emit(m.Dispatch(task, task.base_version + 1, evaluate=evaluate, seed=seed, resend=resend))
+
+    # ---- metrics
+
+    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
+        self._evaluations.reported(learner, version, report)
+
+    def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
+        """New versions do not wait for an evaluation."""
+        evaluation = self._evaluations.close(now)
+        if evaluation is None:
+            return None
+        return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self._plan.min_learners)
+
+
+def _parsed(text: str) -> TaskId | None:
+    try:
+        return TaskId.parse(text)
+    except ValueError:
+        return None

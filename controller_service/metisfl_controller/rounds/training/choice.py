@@ -1,0 +1,25 @@
+"""Creates the training for the protocol in a plan."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import Learners
+from metisfl_controller.rounds.phases import Resumed
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.training.asynchronous.training import BufferTraining
+from metisfl_controller.rounds.training.interface import Training
+from metisfl_controller.rounds.training.masked.training import MaskedTraining
+from metisfl_controller.rounds.training.synchronous.quorum import Synchronous
+from metisfl_controller.rounds.training.synchronous.semi_synchronous import SemiSynchronous
+from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+
+
+def training_of(plan: Plan, learners: Learners, emit: Callable[[m.Command], None], resumed: Resumed) -> Training:
+    """`resumed`: the state that an earlier controller left."""
+    if plan.buffering is not None:
+        return BufferTraining(plan, plan.buffering, learners, emit, resumed)
+    protocol = Synchronous(plan) if plan.pacing is None else SemiSynchronous(plan)
+    kind = RoundTraining if plan.min_contributors is None else MaskedTraining
+    return kind(plan, protocol, learners, emit)

@@ -1,0 +1,134 @@
+"""The interface between the state machine and the training protocols, from the initial model to the end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Set
+from dataclasses import dataclass
+from typing import Protocol
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.participation import Participant
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+
+@dataclass(frozen=True)
+class RoundStatus:
+    """The state of the next model version, for display. Times are on the clock of the machine's `now`."""
+
+    number: int
+    attempt: int
+    participants: int
+    """Learners that are working on it or have delivered."""
+
+    contributions: int
+    quorum: int
+    """Number of contributions that are needed to commit it."""
+
+    started_at: float
+    deadline_at: float
+
+
+@dataclass(frozen=True)
+class Close:
+    """Commit the updates that have arrived."""
+
+
+@dataclass(frozen=True)
+class GiveUp:
+    """The federation has failed."""
+
+    reason: str
+    message: str
+
+
+@dataclass(frozen=True)
+class BeginAgain:
+    """The round cannot continue. Start it again when there are enough learners."""
+
+
+Step = Close | GiveUp | BeginAgain
+
+
+@dataclass(frozen=True)
+class SettledEvaluation:
+    """Final metrics of a version. `enough`: enough learners have reported for the metrics to count for the federation's
+    target."""
+
+    evaluation: Evaluation
+    enough: bool
+
+
+class Training(Protocol):
+    """Creates one model version after the other: `begin`, the learners' events, `next_step` until it returns Close,
+    `commit`, and `committed` once the version is durable. Times are on the clock of the machine's `now`."""
+
+    @property
+    def status(self) -> RoundStatus | None:
+        """The next version; None between two versions."""
+
+    @property
+    def participants(self) -> Mapping[str, Participant]:
+        """Participants of the current round; empty if there are no rounds."""
+
+    @property
+    def versions(self) -> Set[int]:
+        """Earlier versions that running tasks refer to."""
+
+    def adopt(self, plan: Plan) -> None:
+        """Apply a changed plan from the next version on. Its protocol is the same."""
+
+    def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
+        """Start the next version from this one. `reports`: metrics of this version that have already arrived."""
+
+    def appeared(self, learner: str, now: float) -> bool:
+        """A learner is ready. Returns whether it has a task."""
+
+    def lost(self, learner: str) -> None: ...
+
+    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+        """Stop waiting for lost learners that were removed from the federation or revoked, and wait again for those
+        that were added again."""
+
+    def expects(self, task: TaskId) -> bool:
+        """Whether this task's result would count if it arrived now."""
+
+    def will_expect(self, task: TaskId, version: int | None) -> bool:
+        """Whether this task's result may count as soon as the next version after `version` is started."""
+
+    def why_late(self, task: TaskId) -> str:
+        """Why a result that is not expected does not count."""
+
+    def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
+        """An expected result has arrived."""
+
+    def exchanged(self, message: m.Exchanged) -> None:
+        """A message of the key exchange for secure aggregation."""
+
+    def rejected(self, task: TaskId, why: str) -> None:
+        """An expected result must not be used."""
+
+    def failed(self, task: TaskId, why: str) -> None:
+        """The learner's code returned no usable result."""
+
+    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
+        """A learner's metrics of a version."""
+
+    def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
+        """Final metrics, returned once. `closing`: the next version is being closed, so incomplete metrics will not
+        become complete."""
+
+    def next_step(self, now: float, *, last: bool) -> Step | None:
+        """What to do with the next version; None if it has to wait. Also assigns tasks, unless the time limit was
+        reached and this is the `last` step."""
+
+    def commit(self) -> None:
+        """Close the next version. No more updates are added to it."""
+
+    def committed(self, version: int) -> None:
+        """This version is now the newest."""
+
+    def abandon(self, reason: str) -> None:
+        """There will be no further version, so learners can stop working."""

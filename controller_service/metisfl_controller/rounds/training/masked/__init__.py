@@ -1,0 +1,1 @@
+"""Synchronous rounds with secure aggregation: the key exchange, and the opening of the masked sum."""

@@ -1,0 +1,140 @@
+"""The exchange of keys for secure aggregation, while learners train (`metisfl.secure_aggregation`).
+
+Learners announce their keys when they get their task. When all have done so, the roster is fixed, and each learner
+sends encrypted shares of its secrets to the others. When all have done so, each learner gets the shares that are for
+it, and can mask its update. In both steps, the controller waits at most STEP_SECONDS. Learners that are missing then do
+not take part in the round.
+
+Nothing is stored before the round's sum. If the controller restarts before that, all learners exchange new keys.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Collection, Mapping, Set
+
+from metisfl.secure_aggregation.roster import Announcement, Roster
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.tasks import TaskId
+
+STEP_SECONDS = 30.0
+"""Learners answer immediately, unless their connection is broken."""
+
+
+class KeyExchange:
+    """The exchange for one attempt at a round."""
+
+    def __init__(
+        self,
+        session: str,
+        min_contributors: int,
+        largest_examples: Callable[[Collection[TaskId]], int],
+        emit: Callable[[m.Command], None],
+        now: float,
+    ) -> None:
+        """`session`: its unique id."""
+        self.roster: Roster | None = None
+        """Set once it is fixed."""
+        self.tasks: tuple[TaskId, ...] = ()
+        """Tasks of the learners in the roster, in the same order."""
+        self.shared: frozenset[int] | None = None
+        """Set at the end: the positions of learners that can mask their update."""
+        self.failed = False
+        """There are too few learners left to remove their masks, so keys have to be exchanged again."""
+        self.largest_examples = 1
+        self._session = session
+        self._min_contributors = min_contributors
+        self._largest_of = largest_examples
+        self._emit = emit
+        self._step_at = now
+        self._keys: dict[TaskId, Announcement] = {}
+        self._announced: set[bytes] = set()
+        """Every public key that was taken."""
+        self._positions: dict[TaskId, int] = {}
+        self._shares: dict[int, Mapping[int, bytes]] = {}
+        """Encrypted, by sender and recipient."""
+
+    def take(self, message: m.Exchanged) -> None:
+        """Repeated and late messages are ignored, and so are keys that are not new: no roster may have one twice."""
+        match message:
+            case m.KeysAnnounced(task, keys) if self.roster is None:
+                new = {keys.encryption_key, keys.mask_key} - self._announced
+                if len(new) == 2:
+                    self._announced |= new
+                    self._keys[task] = keys
+            case m.SecretsShared(task, shares) if self.shared is None and task in self._positions:
+                self._shares.setdefault(self._positions[task], shares)
+            case _:
+                pass
+
+    def withdraw(self, task: TaskId) -> None:
+        """Its learner was restarted before the roster was fixed, and will announce new keys."""
+        if keys := self._keys.pop(task, None):
+            self._announced -= {keys.encryption_key, keys.mask_key}
+
+    def advance(self, at_work: Set[TaskId], now: float) -> None:
+        """Take the next step if possible. `at_work`: tasks whose results may still arrive."""
+        overdue = now - self._step_at >= STEP_SECONDS
+        if self.roster is None:
+            ready = at_work & self._keys.keys()
+            if len(ready) >= self._min_contributors and (overdue or ready == at_work):
+                self._fix_roster(ready)
+                self._step_at = now
+        elif self.shared is None:
+            ready = {task for task in at_work & self._positions.keys() if self._positions[task] in self._shares}
+            if overdue or ready == at_work & self._positions.keys():
+                self._end(ready)
+
+    def repeat(self, task: TaskId) -> None:
+        """The learner's connection was interrupted: send again what it may have missed."""
+        position = self._positions.get(task)
+        if position is None:
+            return
+        if self.shared is None:
+            self._tell_roster(task)
+        elif position in self.shared:
+            self._pass_shares(task)
+
+    def takes_part(self, task: TaskId) -> bool:
+        """Whether its learner can mask its update, or may be able to later."""
+        if self.roster is None:
+            return True
+        position = self._positions.get(task)
+        return position is not None and (self.shared is None or position in self.shared)
+
+    def can_open(self, delivered: Collection[TaskId]) -> bool:
+        """Whether the masks could be removed from the sum of these tasks' updates."""
+        if self.roster is None or self.shared is None:
+            return False
+        contributors = {position for position in self.shared if self.tasks[position] in delivered}
+        return self.roster.graph.can_unmask(contributors, self.shared) and self.roster.graph.connects(contributors)
+
+    def _fix_roster(self, ready: Collection[TaskId]) -> None:
+        # In random order, because it determines the neighbours (`graph`).
+        self.tasks = tuple(secrets.SystemRandom().sample(sorted(ready, key=str), len(ready)))
+        self._positions = {task: position for position, task in enumerate(self.tasks)}
+        self.roster = Roster(self._session, tuple(self._keys[task] for task in self.tasks), self._min_contributors)
+        self.largest_examples = self._largest_of(self.tasks)
+        for task in self.tasks:
+            self._tell_roster(task)
+
+    def _end(self, ready: Set[TaskId]) -> None:
+        assert self.roster is not None
+        shared = frozenset(self._positions[task] for task in ready)
+        self.failed = not self.roster.graph.can_unmask(shared, shared) or len(shared) < self._min_contributors
+        if not self.failed:
+            self.shared = shared
+            for task in ready:
+                self._pass_shares(task)
+
+    def _tell_roster(self, task: TaskId) -> None:
+        assert self.roster is not None
+        self._emit(m.TellRoster(task, self.roster, self._positions[task], self.largest_examples))
+
+    def _pass_shares(self, task: TaskId) -> None:
+        assert self.shared is not None
+        position = self._positions[task]
+        messages = {sender: self._shares[sender] for sender in self.shared if sender != position}
+        self._emit(
+            m.PassShares(task, {sender: shares[position] for sender, shares in messages.items() if position in shares})
+        )

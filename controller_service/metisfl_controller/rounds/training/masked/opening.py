@@ -1,0 +1,113 @@
+"""Opens a masked sum: asks its contributors for the shares that remove the masks.
+
+The sum is on disk by then, so a controller that starts again goes on here. Learners answer for one set of contributors
+only: if too few do, the round begins again with the same contributors.
+
+Learners with identity keys first confirm the contributors to each other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Set
+from dataclasses import replace
+
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.unmasking import Unmasking
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.rounds.values.tasks import TaskId
+
+ANSWER_SECONDS = 60.0
+"""Time limit for learners, which may have to reconnect to a restarted controller."""
+
+SPARE_SECONDS = 2.0
+"""How long to wait for further answers when there are enough. They can replace wrong ones."""
+
+
+class Opening:
+    """One masked sum. Times are on the clock of the machine's `now`."""
+
+    def __init__(
+        self, masked: m.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], now: float
+    ) -> None:
+        """`ready`: the connected learners, which the caller keeps up to date."""
+        self.masked = masked
+        self._ready = ready
+        self._emit = emit
+        self._contributors = masked.contributors
+        self._positions = {masked.tasks[position].learner: position for position in self._contributors}
+        self._deadline = now + ANSWER_SECONDS
+        self._enough_at: float | None = None
+        self._owing = set(self._positions)
+        """Learners that have not answered."""
+        self._unable: set[str] = set()
+        """Learners that will not answer, as those that were restarted."""
+        self._has_confirmations = not masked.roster.has_identities
+        """Contributors can be asked for shares."""
+        self._confirmations: dict[int, bytes] = {}
+        self._unmasking: Unmasking | None = None
+        self.why_not = ""
+        """Set if the masks cannot be removed."""
+        try:
+            self._unmasking = Unmasking(masked.roster, masked.shared, self._contributors)
+        except SecureAggregationError as error:
+            self.why_not = str(error)
+            return
+        for learner in self._positions:
+            self.appeared(learner)
+
+    def appeared(self, learner: str) -> bool:
+        """A learner is ready. Returns whether it was asked for something."""
+        asked = learner in self._owing and learner in self._ready
+        if asked:
+            task = self.masked.tasks[self._positions[learner]]
+            confirmations = self._confirmations if self._has_confirmations else {}
+            self._emit(m.AskForShares(task, self._contributors, confirmations))
+        return asked
+
+    def confirmed(self, task: TaskId, signature: bytes) -> None:
+        if not self._has_confirmations and task in self.masked.commit.tasks:
+            self._confirmations[self._positions[task.learner]] = signature
+
+    def answered(self, task: TaskId, shares: Mapping[int, bytes]) -> None:
+        if self._unmasking is None or task not in self.masked.commit.tasks:
+            return
+        try:
+            self._unmasking.add(self._positions[task.learner], shares)
+        except SecureAggregationError:
+            return  # as if it had not answered
+        self._owing.discard(task.learner)
+
+    def failed(self, task: TaskId) -> None:
+        """Its learner will not answer."""
+        if task.learner in self._owing and task in self.masked.commit.tasks:
+            self._owing.remove(task.learner)
+            self._unable.add(task.learner)
+
+    def next_step(self, now: float) -> m.CommitRound | None:
+        """What to commit when there are enough answers; None if it has to wait, or if `why_not` is set."""
+        if self._unmasking is None:
+            return None
+        if not self._has_confirmations:
+            self._pass_confirmations(now)
+        elif self._unmasking.complete:
+            settled = self._is_settled(self._owing, now)
+            return replace(self.masked.commit, opening=m.SumOpening(self.masked, self._unmasking)) if settled else None
+        if now >= self._deadline or not self._owing:
+            missing = ", ".join(by_number(self._owing | self._unable))
+            self.why_not = f"too few of its {len(self._contributors)} contributors answered; missing: {missing}"
+        return None
+
+    def _pass_confirmations(self, now: float) -> None:
+        """Ask for shares, once enough contributors have confirmed who they are."""
+        missing = {learner for learner in self._owing if self._positions[learner] not in self._confirmations}
+        enough = len(self._confirmations) >= self.masked.roster.graph.threshold
+        if enough and self._is_settled(missing, now):
+            self._has_confirmations, self._enough_at = True, None
+            for learner in self._positions:
+                self.appeared(learner)
+
+    def _is_settled(self, missing: Set[str], now: float) -> bool:
+        """There is enough from the others: whether to go on without those who are missing."""
+        self._enough_at = now if self._enough_at is None else self._enough_at
+        return not missing & self._ready.keys() or now >= self._enough_at + SPARE_SECONDS

@@ -1,0 +1,244 @@
+"""Training in rounds with masked updates.
+
+Every attempt at a round is a session of secure aggregation with new keys, and therefore has new tasks: each task has
+exactly one masked update. The training for an earlier task is used for the new one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Set
+
+from metisfl.secure_aggregation.weights import relative_weight
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, Step
+from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
+from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
+from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+_GROWTH = 2
+"""A learner that reports more examples than it announced may report this many times more in the next round."""
+
+
+class MaskedTraining(RoundTraining):
+    """See `RoundTraining`. A round closes with a masked sum, which `opening` opens."""
+
+    def __init__(
+        self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
+    ) -> None:
+        super().__init__(plan, protocol, learners, emit)
+        self._exchange: KeyExchange | None = None
+        self._reports: dict[TaskId, TrainingReport] = {}
+        self._without_keys: set[str] = set()
+        """Learners that missed the exchange, or were restarted after it: they cannot deliver in this attempt."""
+        self._reported_examples: dict[str, int] = {}
+        """From each learner's last report. Some learners, such as Flower's clients, know it only after training."""
+        self._sessions = 0
+        """Number of key exchanges that were started. Each has its own tasks."""
+        self._attempts = 0
+        """Number of attempts at the round that is about to start again."""
+        self._given_up: OpenRound | None = None
+        """The last attempt, if this controller made it."""
+        self._required: frozenset[str] = frozenset()
+        """The contributors of an earlier sum of this round, if there was one. See `repeat`."""
+        self._weighed_again: frozenset[str] = frozenset()
+        """The participants of a round that is about to start again only to correct their weights."""
+
+    # ---- a round's course
+
+    def repeat(self, unopened: m.CommitRound) -> None:
+        """This sum could not be opened. The round has to start again, with exactly the same contributors.
+
+        Their shares may arrive late, or may have reached an earlier controller, so the sum can still become known.
+        Training is repeatable: a second sum of other learners would differ from it by single updates.
+        """
+        self._required = frozenset(unopened.contributors)
+        self._give_up(unopened.attempts)
+
+    def _give_up(self, attempts: int) -> None:
+        """This number of attempts at the round has failed. It has to start again, with new keys."""
+        self._attempts, self._given_up = attempts, self.round
+        self.round, self._closed = None, True
+
+    def committed(self, version: int) -> None:
+        super().committed(version)
+        self._attempts, self._given_up, self._required = 0, None, frozenset()
+
+    def _choose(self, number: int) -> list[str]:
+        same, self._weighed_again = self._required or self._weighed_again, frozenset()
+        ready = same.intersection(self._learners.ready)
+        if not self._required and len(ready) < self._plan.min_updates:
+            return super()._choose(number)
+        self._learners.dismiss_others(ready, number)
+        return by_number(ready)
+
+    def _open_round(
+        self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
+    ) -> OpenRound:
+        opened = super()._open_round(version, chosen, reports, now)
+        opened.attempt = self._attempts + 1
+        if self._given_up is not None:
+            opened.started_at = self._given_up.started_at
+            if opened.attempt == self._given_up.attempt:
+                opened.deadline_at = self._given_up.deadline_at
+            evaluation = self._given_up.evaluation
+            opened.evaluation = None if evaluation is None or evaluation.settled else evaluation
+        assert self._plan.min_contributors is not None
+        self._sessions += 1
+        session = self._learners.task(Kind.TRAIN, version, "all", self._sessions)
+        self._exchange = KeyExchange(str(session), self._plan.min_contributors, self._largest_examples, self._emit, now)
+        self._reports, self._without_keys = {}, set()
+        opened.min_updates = max(opened.min_updates, len(self._required))
+        for learner in self._required - chosen:
+            opened.assign(self._learners.task(Kind.TRAIN, version, learner, self._sessions))
+            opened.stands(learner, Standing.LOST)
+        return opened
+
+    def next_step(self, now: float, *, last: bool) -> Step | None:
+        assert self._open is not None
+        assert self._exchange is not None
+        if self._exchange.shared is None:
+            self._advance_exchange(self._open, self._exchange, now)
+        if self._exchange.failed and self._open.having(Standing.FAILED):
+            return self._exchange_refused(self._open)
+        if self._exchange.failed or self._needs_who_has_no_keys(self._open):
+            return self._exchange_again(self._open)
+        step = super().next_step(now, last=last)
+        if isinstance(step, GiveUp) and self._required:
+            why = "an earlier sum of this round could not be opened, and only the same contributors may repeat it"
+            return GiveUp(step.reason, f"{step.message}; {why}")
+        if not isinstance(step, Close):
+            return step
+        if not self._exchange.can_open(self._reports):
+            # In a sparse graph, this depends on who has delivered, and not only on how many.
+            self._open.min_updates = self._open.done + 1
+            return super().next_step(now, last=last)
+        if max(map(self._plan.weigh, self._reports.values())) > self._exchange.largest_examples:
+            return self._weigh_again(self._open, now)
+        return step
+
+    def _exchange_again(self, open_round: OpenRound) -> Step:
+        """New keys within the same attempt. Learners keep what they have trained."""
+        self._give_up(open_round.attempt - 1)
+        return BeginAgain()
+
+    def _exchange_refused(self, open_round: OpenRound) -> Step:
+        """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
+        if open_round.attempt >= self._plan.max_attempts:
+            return GiveUp(
+                "QuorumNotReached",
+                f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
+                f"({open_round.failures})",
+            )
+        self._give_up(open_round.attempt)
+        return BeginAgain()
+
+    def _weigh_again(self, open_round: OpenRound, now: float) -> Step:
+        """No weight is above 1, so an update of more examples than expected counts too little in this sum."""
+        why = f"round {open_round.number}: learners report more examples than their train_examples"
+        if not self._plan.on_request:
+            open_round.deadline_at = now + self._plan.round_deadline
+        elif now >= open_round.deadline_at:
+            return GiveUp("SecureAggregationFailed", f"{why}, and no time is left to weigh their updates again")
+        self._emit(m.LogWarning(f"{why}, so updates are weighed and sent again; set train_examples to avoid that"))
+        self._weighed_again = frozenset(open_round.participants)
+        return self._exchange_again(open_round)
+
+    def _needs_who_has_no_keys(self, open_round: OpenRound) -> bool:
+        """Whether a quorum is out of reach without the learners that have no keys."""
+        if not self._without_keys:
+            return False
+        may_deliver = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)} - self._without_keys
+        return len(may_deliver) < open_round.quorum
+
+    def _advance_exchange(self, open_round: OpenRound, exchange: KeyExchange, now: float) -> None:
+        at_work = {open_round.participants[name].task for name in open_round.having(Standing.PENDING)}
+        exchange.advance(at_work, now)
+        for task in at_work:
+            if not exchange.takes_part(task):
+                self._exclude(open_round, task, "it did not exchange keys in time")
+        if exchange.roster is not None and exchange.roster.graph.complete:
+            open_round.min_updates = max(open_round.min_updates, exchange.roster.graph.threshold)
+
+    def _exclude(self, open_round: OpenRound, task: TaskId, why: str) -> None:
+        open_round.stands(task.learner, Standing.EXCLUDED, why)
+        self._without_keys.add(task.learner)
+        self._learners.discard(task, why)
+
+    def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
+        self._give_up(open_round.attempt)
+        return BeginAgain()
+
+    def _closing(self, closed: OpenRound) -> m.Command:
+        exchange, commit = self._exchange, self._commit_round(closed)
+        assert exchange is not None
+        assert exchange.roster is not None
+        assert exchange.shared is not None
+        reports = {task: self._reports[task] for task in commit.tasks}
+        return m.StoreSum(
+            m.MaskedSum(commit, exchange.roster, exchange.tasks, exchange.shared, reports, exchange.largest_examples)
+        )
+
+    # ---- what learners do
+
+    def exchanged(self, message: m.Exchanged) -> None:
+        if self._exchange is not None and self.expects(message.task):
+            self._exchange.take(message)
+
+    def appeared(self, learner: str, now: float) -> bool:
+        participant = self._open.participants.get(learner) if self._open else None
+        if self._open is None or self._exchange is None or participant is None:
+            return False
+        restarted = str(participant.task) not in self._learners.ready[learner].tasks
+        if self._exchange.roster is not None and (restarted or not self._exchange.takes_part(participant.task)):
+            if participant.standing is not Standing.DONE:
+                self.lost(learner)
+                self._without_keys.add(learner)
+            return False
+        if restarted:
+            self._exchange.withdraw(participant.task)
+        return super().appeared(learner, now)
+
+    def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
+        self._reports[task] = report
+        self._reported_examples[task.learner] = report.examples
+        super().delivered(task, report, now)
+
+    def _weigh(self, report: TrainingReport) -> float:
+        """The weight that the learner has used for its update."""
+        assert self._exchange is not None
+        return relative_weight(report.examples, self._exchange.largest_examples)
+
+    def _largest_examples(self, tasks: Collection[TaskId]) -> int:
+        """The number of examples with weight 1. With weighting Participants, this is 1."""
+        announced, reported = self._learners.selector.examples, self._reported_examples
+        members = {task.learner for task in tasks}
+        # Learners that have not reported yet are expected to be like the others that are connected.
+        similar = members if members <= reported.keys() else reported.keys() & self._learners.ready.keys()
+        sizes = [announced(learner) for learner in members]
+        sizes += [_GROWTH * reported[learner] for learner in similar if reported[learner] > announced(learner)]
+        return max(1, *(int(self._plan.weigh(TrainingReport(examples=size))) for size in sizes))
+
+    def _assign(self, open_round: OpenRound, learner: str) -> None:
+        """Give a ready learner its task for this attempt, with the earlier task that it continues."""
+        assert self._exchange is not None
+        brought = self._learners.take_reported(learner)
+        task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, self._sessions)
+        open_round.assign(task)
+        self._learners.selector.took_part(learner, open_round.number)
+        if str(task) in brought.tasks:
+            if str(task) != brought.running:
+                self._dispatch(open_round, task, resend=True)
+            self._exchange.repeat(task)
+            self._learners.discard_others(str(task), brought)
+            return
+        before = self._given_up.participants.get(learner) if self._given_up else None
+        usable = (text for text in brought.tasks if self._usable(text, learner, None))
+        continues = next(usable, str(before.task) if before else "")
+        self._dispatch(open_round, task, continues=continues)
+        self._learners.discard_others(continues, brought)

@@ -1,0 +1,1 @@
+"""Protocols Synchronous and SemiSynchronous: rounds with participants, a quorum and a deadline."""

@@ -1,0 +1,44 @@
+"""The interface of protocols with rounds. They read the open round, but do not change it."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import dataclass
+from typing import Protocol
+
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.training.interface import Step
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+
+@dataclass(frozen=True)
+class AskAgain:
+    """Give the round another attempt, with a new deadline, and add these ready learners to it."""
+
+    learners: Set[str]
+    deadline_at: float
+    candidates: Set[str] = frozenset()
+    """Further ready learners. As many are added as the selection policy allows."""
+
+
+class RoundProtocol(Protocol):
+    """`ready`: the learners that could start a task now. Times are on the clock of the machine's `now`. The `plan` may
+    be replaced between rounds."""
+
+    plan: Plan
+
+    def open(self, version: int, ready: Set[str], now: float) -> OpenRound:
+        """The round that starts from this version, without participants."""
+
+    def admits(self, open_round: OpenRound, learner: str) -> bool:
+        """Whether a learner that connects during a round takes part in it immediately."""
+
+    def steps(self, learner: str) -> int | None:
+        """Number of batches for this learner in the open round. None: as in `spec.training`."""
+
+    def delivered(self, learner: str, report: TrainingReport) -> None:
+        """A learner's report about an update that counts."""
+
+    def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
+        """What to do with the round; None if it has to wait."""

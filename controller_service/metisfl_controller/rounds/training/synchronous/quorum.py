@@ -1,0 +1,90 @@
+"""The Synchronous protocol: all learners train from the same version, and the round closes with a quorum of them.
+
+    needed = max(m, participants − overSelect)        quorum = max(m, ⌈quorumPercent/100 · needed⌉)
+
+where m is the minimum number of updates for the aggregation rule, such as 2f + 3 for Krum, else 1.
+
+The round closes when the needed number of updates has arrived (Bonawitz et al. 2019, arXiv 1902.01046, section 2.2,
+also selects more devices than needed), when there is a quorum and no participant is left to wait for, or when there is
+a quorum at the deadline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from metisfl_controller.rounds.bookkeeping.learners import by_number
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.training.interface import Close, GiveUp, Step
+from metisfl_controller.rounds.training.synchronous.protocol import AskAgain
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+
+class Synchronous:
+    """Waits for the needed number of updates until the deadline, then for a quorum, for up to `max_attempts`
+    deadlines."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.plan = plan
+
+    def open(self, version: int, ready: Set[str], now: float) -> OpenRound:
+        return OpenRound(
+            number=version + 1,
+            base_version=version,
+            quorum_percent=self.plan.quorum_percent,
+            started_at=now,
+            deadline_at=now + self.plan.round_deadline,
+            over_select=self.plan.over_select,
+            min_updates=self.plan.min_updates,
+        )
+
+    def admits(self, open_round: OpenRound, learner: str) -> bool:
+        """Participants that have not delivered can continue. New learners wait for the next round or attempt."""
+        participant = open_round.participants.get(learner)
+        return participant is not None and participant.standing in (Standing.LOST, Standing.PENDING)
+
+    def steps(self, learner: str) -> int | None:
+        return None
+
+    def delivered(self, learner: str, report: TrainingReport) -> None:
+        pass
+
+    def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | AskAgain | None:
+        late = now >= open_round.deadline_at
+        if open_round.has_enough or (open_round.has_quorum and (open_round.all_reported or late)):
+            return Close()
+        if open_round.waits and not late:
+            return None
+        # The deadline has passed, or no participant is left to wait for. New learners, and those that have failed, may
+        # still complete the round.
+        newcomers = ready - open_round.participants.keys()
+        if open_round.never_worked and not newcomers:
+            return GiveUp(
+                "LearnersFailed", f"every learner failed before any update had arrived: {open_round.failures}"
+            )
+        last = open_round.attempt >= self.plan.max_attempts
+        failed = frozenset() if last else frozenset(open_round.having(Standing.FAILED))
+        no_more_updates = open_round.no_more_updates and not failed
+        if not last and (newcomers or failed & ready or (late and not no_more_updates)):
+            return self._ask_again(open_round, newcomers, ready, now)
+        if late or no_more_updates:
+            return GiveUp("QuorumNotReached", self._quorum_message(open_round))
+        return None
+
+    def _ask_again(self, open_round: OpenRound, newcomers: Set[str], ready: Set[str], now: float) -> AskAgain:
+        deadline_at = now + self.plan.round_deadline
+        if open_round.lacks_only_released:
+            # These participants no longer count, so they do not increase the quorum.
+            return AskAgain(frozenset(), deadline_at, candidates=newcomers)
+        idle = ready & set(open_round.having(Standing.LOST, Standing.FAILED))
+        return AskAgain(newcomers | idle, deadline_at)
+
+    def _quorum_message(self, failed: OpenRound) -> str:
+        done = failed.having(Standing.DONE)
+        missing = by_number(set(failed.participants) - set(done))
+        return (
+            f"round {failed.number}: {len(done)} of {len(failed.participants)} learners delivered in "
+            f"{failed.attempt} attempts of {self.plan.round_deadline:g} s, {failed.quorum} are needed; "
+            f"missing: {', '.join(missing)}" + (f" ({failed.failures})" if failed.failures else "")
+        )

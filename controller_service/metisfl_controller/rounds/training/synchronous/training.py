@@ -1,0 +1,276 @@
+"""Training in rounds: gives each participant its task, and follows its progress. The protocol decides when a round
+closes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Set
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Participant, Standing
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.training.interface import RoundStatus, SettledEvaluation, Step
+from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
+from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+
+
+class RoundTraining:
+    """Implements `Training`. Round r creates version r from version r - 1."""
+
+    def __init__(
+        self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
+    ) -> None:
+        self.round: OpenRound | None = None
+        """Set from its first task until it is committed or abandoned."""
+        self._plan = plan
+        self._protocol = protocol
+        self._learners = learners
+        self._emit = emit
+        self._closed = True
+        """No more learners can take part in the round."""
+        self._late: dict[str, TaskId] = {}
+        """Tasks of the last round that were not finished when it closed. Their results count in the next round."""
+
+    # ---- what is shown and what is expected
+
+    @property
+    def status(self) -> RoundStatus | None:
+        if self.round is None:
+            return None
+        return RoundStatus(
+            number=self.round.number,
+            attempt=self.round.attempt,
+            participants=len(self.round.participants),
+            contributions=self.round.done,
+            quorum=self.round.quorum,
+            started_at=self.round.started_at,
+            deadline_at=self.round.deadline_at,
+        )
+
+    @property
+    def participants(self) -> Mapping[str, Participant]:
+        return self.round.participants if self.round is not None else {}
+
+    @property
+    def versions(self) -> Set[int]:
+        late = {task.base_version for task in self._late.values()}
+        return late if self._open is None else late | {p.task.base_version for p in self._open.participants.values()}
+
+    @property
+    def _open(self) -> OpenRound | None:
+        return None if self._closed else self.round
+
+    def expects(self, task: TaskId) -> bool:
+        return self._open is not None and self._open.expects(task)
+
+    def will_expect(self, task: TaskId, version: int | None) -> bool:
+        if self._late.get(task.learner) == task:
+            return True
+        return self.round is None and self._learners.trains_from(task, version)
+
+    def why_late(self, task: TaskId) -> str:
+        return "the round has closed"
+
+    # ---- a round's course
+
+    def adopt(self, plan: Plan) -> None:
+        self._plan = self._protocol.plan = plan
+
+    def begin(self, version: int, reports: Mapping[str, EvaluationReport], now: float) -> None:
+        chosen = self._choose(version + 1)
+        self.round = self._open_round(version, set(chosen), reports, now)
+        self._closed = False
+        self._emit(m.BeginRound(self.round.number))
+        for learner in chosen:
+            self._assign(self.round, learner)
+
+    def _choose(self, number: int) -> list[str]:
+        """The participants are the selected learners, and those that are still working on the previous round."""
+        return self._learners.choose(number, self._plan.over_select, also=self._late.keys())
+
+    def _open_round(
+        self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
+    ) -> OpenRound:
+        opened = self._protocol.open(version, chosen, now)
+        if self._plan.evaluates(version):
+            opened.evaluation = Evaluation(version, dict(reports))
+        return opened
+
+    def next_step(self, now: float, *, last: bool) -> Step | None:
+        assert self._open is not None
+        step = self._protocol.next_step(self._open, self._learners.ready.keys(), now)
+        if not isinstance(step, AskAgain):
+            return step
+        return None if last else self._ask_again(self._open, step)
+
+    def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
+        """Start another attempt."""
+        open_round.attempt += 1
+        open_round.deadline_at = step.deadline_at
+        drawn = self._learners.selector.choose(step.candidates, open_round.number)
+        for learner in by_number({*step.learners, *drawn}):
+            self._assign(open_round, learner)
+        return None
+
+    def commit(self) -> None:
+        assert self.round is not None
+        self._closed = True
+        self._emit(self._closing(self.round))
+        if self._plan.late_updates:
+            # A result that misses a second round is dropped.
+            self._late = {
+                learner: task
+                for learner in self._unfinished(self.round)
+                if (task := self.round.participants[learner].task).base_version == self.round.base_version
+            }
+        for learner in self.round.having(Standing.PENDING):
+            if learner not in self._late:
+                self._learners.discard(self.round.participants[learner].task, "the round closed without it")
+
+    def _unfinished(self, closed: OpenRound) -> list[str]:
+        """Participants that are working on their task, or were when they were lost."""
+        return [*closed.having(Standing.PENDING, Standing.LOST)]
+
+    def _closing(self, closed: OpenRound) -> m.Command:
+        """The command for the updates of a closed round."""
+        return self._commit_round(closed)
+
+    def _commit_round(self, closed: OpenRound) -> m.CommitRound:
+        done = closed.having(Standing.DONE)
+        return m.CommitRound(
+            number=closed.number,
+            attempts=closed.attempt,
+            started_at=closed.started_at,
+            participants=tuple(by_number(closed.participants)),
+            contributors=done,
+            lost=closed.having(*(set(Standing) - {Standing.DONE})),
+            tasks=tuple(closed.participants[learner].task for learner in done),
+        )
+
+    def committed(self, version: int) -> None:
+        self.round = None
+
+    def abandon(self, reason: str) -> None:
+        tasks = list(self._late.values())
+        if self._open is not None:
+            tasks += [self._open.participants[name].task for name in self._open.having(Standing.PENDING)]
+        for task in dict.fromkeys(tasks):
+            self._learners.discard(task, reason)
+        self._late.clear()
+        self.round, self._closed = None, True
+
+    # ---- what learners do
+
+    def appeared(self, learner: str, now: float) -> bool:
+        late = self._late.get(learner)
+        returned = late is not None and str(late) in self._learners.ready[learner].tasks
+        if not returned:
+            self._late.pop(learner, None)
+        if self._open is None:
+            return False
+        admitted = returned or self._protocol.admits(self._open, learner)
+        if admitted:
+            self._assign(self._open, learner)
+        return admitted
+
+    def lost(self, learner: str) -> None:
+        self._stands(learner, Standing.LOST)
+
+    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+        if self._open is None:
+            return
+        for learner in self._open.having(Standing.LOST, Standing.RELEASED):
+            released = self._open.participants[learner].standing is Standing.RELEASED
+            if not released and not has_place(learner):
+                self._open.release(learner)
+            elif released and has_place(learner):
+                self._open.restore(learner)
+                if learner in self._learners.ready:
+                    self._assign(self._open, learner)
+
+    def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
+        assert self._open is not None
+        self._late.pop(task.learner, None)
+        self._open.delivered(task.learner)
+        self._protocol.delivered(task.learner, report)
+        self._emit(m.Fold(task, self._weigh(report), report.batches))
+
+    def _weigh(self, report: TrainingReport) -> float:
+        # The model of an only learner becomes the next version as it is. Any other weight would round float64 values.
+        return 1.0 if self._plan.has_one_place else self._plan.weigh(report)
+
+    def exchanged(self, message: m.Exchanged) -> None:
+        """Updates are not masked, so there are no keys."""
+
+    def rejected(self, task: TaskId, why: str) -> None:
+        self._stands(task.learner, Standing.EXCLUDED, why)
+
+    def failed(self, task: TaskId, why: str) -> None:
+        if self._late.get(task.learner) == task:
+            del self._late[task.learner]
+        elif self.expects(task):
+            self._stands(task.learner, Standing.FAILED, why)
+
+    def _stands(self, learner: str, standing: Standing, why: str = "") -> None:
+        if self._open is not None:
+            self._open.stands(learner, standing, why)
+
+    def _assign(self, open_round: OpenRound, learner: str) -> None:
+        """Give a ready learner its task: one that it already holds or works on, its earlier one, or a new one."""
+        brought = self._learners.take_reported(learner)
+        late = self._late.pop(learner, None)
+        participant = open_round.participants.get(learner)
+        before = participant.task if participant else late
+        usable = next((text for text in brought.tasks if self._usable(text, learner, before)), None)
+        if usable:
+            task = TaskId.parse(usable)
+        elif before and (before == late or before.base_version == open_round.base_version):
+            task = before
+        else:
+            task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, open_round.attempt)
+        open_round.assign(task)
+        self._learners.selector.took_part(learner, open_round.number)
+        if usable is None and task != late:
+            self._dispatch(open_round, task)
+        elif usable is not None and usable != brought.running:
+            self._dispatch(open_round, task, resend=True)
+        self._learners.discard_others(usable, brought)
+
+    def _dispatch(self, open_round: OpenRound, task: TaskId, *, resend: bool = False, continues: str = "") -> None:
+        self._emit(
+            m.Dispatch(
+                task,
+                open_round.number,
+                evaluate=open_round.evaluation is not None,
+                deadline=open_round.deadline_at,
+                steps=self._protocol.steps(task.learner),
+                resend=resend,
+                continues=continues,
+            )
+        )
+
+    def _usable(self, text: str, learner: str, before: TaskId | None) -> bool:
+        """Whether an earlier task, possibly of an earlier controller, can be used for this round."""
+        try:
+            task = TaskId.parse(text)
+        except ValueError:
+            return False
+        assert self.round is not None
+        return task == before or (task.learner == learner and self._learners.trains_from(task, self.round.base_version))
+
+    # ---- metrics
+
+    def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
+        if self.round is not None and self.round.evaluation is not None and self.round.evaluation.awaits(version):
+            self.round.reported(learner, report)
+
+    def settled_evaluation(self, now: float, *, closing: bool) -> SettledEvaluation | None:
+        evaluation = self.round.evaluation if self.round is not None else None
+        if self.round is None or evaluation is None or evaluation.settled:
+            return None
+        if not closing and not self.round.all_evaluated:
+            return None
+        evaluation.settled = True
+        return SettledEvaluation(evaluation, enough=len(evaluation.reports) >= self.round.quorum)

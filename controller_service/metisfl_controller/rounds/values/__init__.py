@@ -1,0 +1,1 @@
+"""Immutable values that the state machine shares with its callers: task ids, reports and evaluations."""

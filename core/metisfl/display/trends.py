@@ -1,0 +1,60 @@
+"""Metrics over rounds as sparklines. Pure."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from metisfl.api import FederationDocument, RoundDocument
+from metisfl.display.formatting import evaluators_name, training_name
+
+_BARS = "▁▂▃▄▅▆▇█"
+
+
+@dataclass
+class Trend:
+    """The values of a metric, oldest first, and the version that the newest belongs to."""
+
+    version: int = 0
+    values: list[float] = field(default_factory=list)
+
+    def add(self, version: int, value: float) -> None:
+        self.version = version
+        self.values.append(value)
+
+
+def trends(document: FederationDocument, rounds: Sequence[RoundDocument]) -> dict[str, Trend]:
+    """The trend of every metric: means of the learners' training reports, then metrics of evaluated versions, then
+    those of evaluators."""
+    found: dict[str, Trend] = {}
+    for entry in rounds:
+        for name, value in entry.train_metrics.items():
+            found.setdefault(training_name(name), Trend()).add(entry.version, value)
+    for entry in rounds:
+        for metric in entry.metrics:
+            found.setdefault(metric.name, Trend()).add(metric.version, metric.value)
+    for metric in document.metrics:
+        found.setdefault(metric.name, Trend(metric.version, [metric.value]))
+    for entry in rounds:
+        for metric in entry.evaluator_metrics:
+            found.setdefault(evaluators_name(metric.name), Trend()).add(metric.version, metric.value)
+    for metric in document.evaluator_metrics:
+        found.setdefault(evaluators_name(metric.name), Trend(metric.version, [metric.value]))
+    return found
+
+
+def sparkline(values: Sequence[float], width: int) -> str:
+    """The last `width` values as bars of eight heights. Values that are not finite leave a gap."""
+    shown = list(values[-width:])
+    finite = [value for value in shown if math.isfinite(value)]
+    if not finite:
+        return " " * len(shown)
+    # Halved, because the difference of the largest floats would overflow.
+    low = min(finite) / 2
+    span = max(finite) / 2 - low
+    return "".join(_bar((value / 2 - low) / span if span else 0.5) if math.isfinite(value) else " " for value in shown)
+
+
+def _bar(share: float) -> str:
+    return _BARS[min(int(share * len(_BARS)), len(_BARS) - 1)]

@@ -1,0 +1,1 @@
+"""What follows from a Federation's spec: its groups' federations, data partitions, terms and object names. Pure."""

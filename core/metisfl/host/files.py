@@ -1,0 +1,86 @@
+"""Writes files completely or not at all, and reads text in the encodings that editors use."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from metisfl.host.durability import sync
+
+PRIVATE = 0o600
+"""Permissions of files that only their owner may read."""
+
+
+class TextError(ValueError):
+    """The file is too large or not text. The message says which, and what to do."""
+
+
+def read_text(path: Path, max_bytes: int = 1 << 20) -> str:
+    """The text of a file, without byte-order mark and with line feeds only.
+
+    Reads UTF-8, UTF-16 and UTF-32, which are recognised by the byte-order mark or, as in JSON and YAML, by the position
+    of the first zeros. Raises TextError, and OSError if the file cannot be read.
+    """
+    with path.open("rb") as file:
+        content = file.read(max_bytes + 1)
+    if len(content) > max_bytes:
+        raise TextError(f"the file is larger than {max_bytes >> 20} MiB")
+    return decoded(content)
+
+
+def decoded(content: bytes) -> str:
+    """Like `read_text`, for content that has already been read. Raises TextError."""
+    try:
+        text = content.decode(json.detect_encoding(content))
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        raise TextError(
+            f"line {line}: not UTF-8 text: {error.reason} at byte {error.start}; save the file as UTF-8"
+        ) from error
+    return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+
+
+@contextmanager
+def replacing(path: Path, mode: int = 0o666) -> Iterator[BinaryIO]:
+    """A file that durably replaces `path` at the end of the block. If the block raises, `path` is unchanged and no
+    other file is left. `mode` is restricted by the umask. Raises OSError."""
+    unfinished = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            yield file
+            file.flush()
+            os.fsync(descriptor)
+        unfinished.replace(path)
+    except BaseException:
+        unfinished.unlink(missing_ok=True)
+        raise
+    sync(path.parent)
+
+
+def remove_left_overs(path: Path) -> None:
+    """Remove unfinished files of `replacing` whose process was killed. No process may be writing `path` meanwhile.
+    Raises OSError."""
+    unfinished = re.compile(rf"\.{re.escape(path.name)}\.[0-9a-f]{{8}}")
+    if path.parent.is_dir():
+        for found in path.parent.iterdir():
+            if unfinished.fullmatch(found.name):
+                found.unlink(missing_ok=True)
+
+
+def write_text(path: Path, text: str) -> None:
+    """Create or replace a file. Raises OSError."""
+    with replacing(path) as file:
+        file.write(text.encode())
+
+
+def write_private(path: Path, content: bytes) -> None:
+    """Create or replace a file that only its owner can read. Raises OSError."""
+    with replacing(path, PRIVATE) as file:
+        file.write(content)

@@ -1,0 +1,93 @@
+"""The certificates of a federation on one machine, as files in its run folder.
+
+tls/root/          tls.crt, tls.key: only read by this process
+tls/controller/    ca.crt, tls.crt, tls.key, issuer.crt, issuer.key
+tls/group:<name>/  ca.crt, tls.crt, tls.key: the bootstrap certificate of the group's learners
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from metisfl.host.files import remove_left_overs, write_private
+from metisfl.tls.certificate_set import CertificateSet, CompleteCertificateSet, Lifetimes, renewed
+from metisfl.tls.pem import (
+    CA_FILE,
+    CERTIFICATE_FILE,
+    ISSUER_CERTIFICATE_FILE,
+    ISSUER_KEY_FILE,
+    KEY_FILE,
+    KeyPair,
+)
+
+# These are not renewed during a run. Learners renew their own certificates.
+LIFETIMES = Lifetimes(server=timedelta(days=365), bootstrap=timedelta(days=365))
+
+
+@dataclass(frozen=True)
+class CertificateFolder:
+    """`prepare` creates missing certificates. A resumed run keeps the existing ones."""
+
+    root: Path
+
+    @property
+    def controller(self) -> Path:
+        """Value of METISFL_TLS_DIR for the controller."""
+        return self.root / "controller"
+
+    def learners(self, group: str) -> Path:
+        """Value of METISFL_TLS_DIR for a group's learners."""
+        # With the colon, the name of a group cannot be that of another folder.
+        return self.root / f"group:{group}"
+
+    def prepare(
+        self,
+        federation: str,
+        groups: Iterable[str],
+        now: datetime,
+        lifetimes: Lifetimes = LIFETIMES,
+        server_names: Iterable[str] = (),
+    ) -> None:
+        """`federation`: its UID. `server_names`: additional names for the controller's certificate.
+
+        Raises PemError if the root is damaged, and OSError if files cannot be written.
+        """
+        groups = list(groups)
+        certificates = renewed(self._held(groups), federation, groups, lifetimes, now, server_names)
+        for folder, files in self._layout(certificates).items():
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            for name, content in files.items():
+                remove_left_overs(folder / name)
+                write_private(folder / name, content)
+
+    def _layout(self, certificates: CompleteCertificateSet) -> dict[Path, Mapping[str, bytes]]:
+        ca = {CA_FILE: certificates.root.certificate}
+        issuer = {ISSUER_CERTIFICATE_FILE: certificates.issuer.certificate, ISSUER_KEY_FILE: certificates.issuer.key}
+        return {
+            self.root / "root": _files(certificates.root),
+            self.controller: {**ca, **_files(certificates.server), **issuer},
+            **{self.learners(group): {**ca, **_files(held)} for group, held in certificates.bootstraps.items()},
+        }
+
+    def _held(self, groups: Iterable[str]) -> CertificateSet:
+        bootstraps = {group: _read(self.learners(group)) for group in groups}
+        return CertificateSet(
+            _read(self.root / "root"),
+            _read(self.controller, ISSUER_CERTIFICATE_FILE, ISSUER_KEY_FILE),
+            _read(self.controller),
+            {group: held for group, held in bootstraps.items() if held is not None},
+        )
+
+
+def _files(pair: KeyPair) -> dict[str, bytes]:
+    return {CERTIFICATE_FILE: pair.certificate, KEY_FILE: pair.key}
+
+
+def _read(folder: Path, certificate: str = CERTIFICATE_FILE, key: str = KEY_FILE) -> KeyPair | None:
+    try:
+        return KeyPair((folder / certificate).read_bytes(), (folder / key).read_bytes())
+    except FileNotFoundError:
+        return None

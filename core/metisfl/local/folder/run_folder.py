@@ -1,0 +1,256 @@
+"""The output folder of a run: where each file is, and whether a run may use the folder."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+from collections.abc import Mapping
+from contextlib import ExitStack, nullcontext, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple
+from uuid import uuid4
+
+from metisfl.archive import ArchiveError, unpack
+from metisfl.archive.manifest import MODELS
+from metisfl.federation.groups import groups_of
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.host.disks import check_room, disk_errors
+from metisfl.host.files import remove_left_overs, write_private, write_text
+from metisfl.local.folder.certificates import CertificateFolder
+from metisfl.local.folder.marker import MARKER, RunIdentity
+from metisfl.spec import Federation
+from metisfl.spec.documents import yaml_text
+from metisfl.tls.pem import PemError
+
+_ANOTHER = "choose another folder with --output"
+
+
+class RunFolderError(Exception):
+    """The folder cannot be used. The message says what to do."""
+
+
+def new_folder(parent: Path, name: str) -> Path:
+    """Create an empty folder with a unique name, even if several runs start at the same time. Raises RunFolderError."""
+    folder, number = parent / name, 1
+    while True:
+        try:
+            folder.mkdir(parents=True)
+            return folder
+        except FileExistsError:
+            number += 1
+            folder = parent / f"{name}-{number}"
+        except OSError as error:
+            raise RunFolderError(f"{folder} cannot be created: {error.strerror}; {_ANOTHER}") from error
+
+
+class Group(NamedTuple):
+    """The federation behind an aggregator."""
+
+    federation: Federation
+    folder: RunFolder
+    uid: str
+
+
+@dataclass(frozen=True)
+class RunFolder:
+    """The folder is also the controller's state directory, so it contains the checkpoints and history.sqlite."""
+
+    root: Path
+    given: Path | None = None
+    """The user's Federation file, which is never changed."""
+
+    @property
+    def federation(self) -> Path:
+        """The Federation with overrides applied."""
+        usual = self.root / "federation.yaml"
+        is_given = self.given is not None and usual.exists() and usual.samefile(self.given)
+        return self.root / "federation-as-run.yaml" if is_given else usual
+
+    @property
+    def endpoints(self) -> Path:
+        """File to which the controller writes its addresses."""
+        return self.root / "endpoints.json"
+
+    @property
+    def logs(self) -> Path:
+        return self.root / "logs"
+
+    @property
+    def source(self) -> Path:
+        """Learner code from a ConfigMap in the user's file, or from the program that started the run."""
+        return self.root / "source"
+
+    @property
+    def model(self) -> Path:
+        return self.root / "model.safetensors"
+
+    @property
+    def plan(self) -> Path:
+        """The partition plan of an archive, if the run continues from one."""
+        return self.root / "partition-plan.json"
+
+    @property
+    def history(self) -> Path:
+        return self.root / "history.sqlite"
+
+    @property
+    def report(self) -> Path:
+        return self.root / "report.html"
+
+    @property
+    def summary(self) -> Path:
+        return self.root / "summary.json"
+
+    @property
+    def token(self) -> Path:
+        """File with the token for the controller's REST API."""
+        return self.root / "api-token"
+
+    @property
+    def certificates(self) -> CertificateFolder:
+        return CertificateFolder(self.root / "tls")
+
+    def bundle(self, group: str) -> Path:
+        """Bundle for an external group."""
+        return self.root / "bundles" / f"{group}.yaml"
+
+    def learner_state(self, name: str) -> Path:
+        return self.root / "learners" / name
+
+    def group(self, aggregator: str) -> RunFolder:
+        """The same for the controller and the learners of an aggregator."""
+        return RunFolder(self.root / "groups" / aggregator)
+
+    def prepare_groups(self, federation: Federation, above: str = "") -> dict[str, Group]:
+        """Prepare the folders of all groups with an aggregator, for a new run or one that is resumed. The keys are the
+        names of the aggregators, which begin with that of the one `above`. Raises as `prepare` does, and SpecError."""
+        plan = PartitionPlan.of(federation.spec)
+        if self.plan.exists():
+            plan = PartitionPlan.of_controller(self.plan.read_text(encoding="utf-8"))
+        groups = {}
+        for name, below in groups_of(federation, plan).items():
+            folder = self.group(name)
+            uid = folder.prepare(below, resume=(folder.root / MARKER).exists())
+            groups[f"{above}{name}"] = Group(below, folder, uid)
+            groups |= folder.prepare_groups(below, f"{above}{name}-")
+        return groups
+
+    def prepare(self, federation: Federation, resume: bool, archive: Path | None = None) -> str:
+        """Prepare the folder and return the federation's uid, which a resumed run keeps.
+
+        A new run continues from `archive`, if given. If this fails, the folder is left empty. Raises DiskError, and
+        RunFolderError if the archive cannot be used, or if the folder contains something else, a finished run, or a run
+        that is not to be resumed.
+        """
+        uid = self._uid_to_resume(federation) if resume else self._new_uid()
+        try:
+            with disk_errors(self.root), archive.open("rb") if archive else nullcontext() as kept, ExitStack() as undo:
+                self._mark(RunIdentity(federation.metadata.name, uid), resume, undo)
+                self._remove_left_overs()
+                if kept is not None:
+                    self._restore(kept, federation)
+                self._describe(federation, uid)
+                self._prepare_access(federation, uid)
+                undo.pop_all()
+        except OSError as error:
+            where = error.filename or self.root
+            hint = "" if str(where) == str(archive) else f"; {_ANOTHER}"
+            raise RunFolderError(f"{where} cannot be used: {error.strerror}{hint}") from error
+        except ArchiveError as error:
+            raise RunFolderError(f"{archive} cannot be continued: {error}") from error
+        except PemError as error:
+            raise RunFolderError(f"{self.certificates.root}: {error}; {_ANOTHER}") from error
+        return uid
+
+    def check_room(self) -> None:
+        """Raises DiskError if there is no space for another version of the model."""
+        models = (self.root / MODELS).glob("*.safetensors")
+        check_room(self.root, max((model.stat().st_size for model in models), default=0))
+
+    def write_source(self, files: Mapping[str, str | bytes]) -> None:
+        """Write the files of a ConfigMap as they would be mounted in a pod."""
+        self.source.mkdir(exist_ok=True)
+        for name, content in files.items():
+            data = content.encode() if isinstance(content, str) else content
+            (self.source / Path(name).name).write_bytes(data)
+
+    def _remove_left_overs(self) -> None:
+        """Remove temporary files of a run that was killed."""
+        for file in (self.federation, self.plan, self.token, self.model, self.report, self.summary):
+            remove_left_overs(file)
+
+    def _describe(self, federation: Federation, uid: str) -> None:
+        self.logs.mkdir(parents=True, exist_ok=True)
+        self.endpoints.unlink(missing_ok=True)
+        document = federation.model_dump(mode="json", by_alias=True, exclude_unset=True)
+        document["metadata"]["uid"] = uid
+        write_text(self.federation, yaml_text(document))
+
+    def _mark(self, run: RunIdentity, resume: bool, undo: ExitStack) -> None:
+        self.root.mkdir(parents=True, exist_ok=True)
+        try:
+            run.mark(self.root)
+        except FileExistsError:
+            if not resume:
+                raise RunFolderError(f"{self.root} is used by a run that has just started; {_ANOTHER}") from None
+        if not resume:
+            undo.callback(self._clear)
+
+    def _restore(self, archive: BinaryIO, federation: Federation) -> None:
+        """Unpack the state and the partition plan."""
+        plan = unpack(archive, self.root).plan.extended(federation.spec.training_groups)
+        write_text(self.plan, json.dumps(plan.for_controller()))
+
+    def _clear(self) -> None:
+        """Remove what `prepare` has created. Errors are ignored, because the original error matters more."""
+        for file in (self.root / MARKER, self.history, self.plan, self.federation, self.token):
+            with suppress(OSError):
+                file.unlink()
+        for folder in (self.root / MODELS, self.logs, self.certificates.root):
+            shutil.rmtree(folder, ignore_errors=True)
+
+    def _prepare_access(self, federation: Federation, uid: str) -> None:
+        """Create the token and the certificates, in files that only their owner can read. A resumed run keeps them."""
+        if not self.token.exists():
+            write_private(self.token, secrets.token_urlsafe(32).encode())
+        if federation.spec.security.tls.enabled:
+            groups = [group.name for group in federation.spec.learner_groups]
+            names = federation.spec.security.tls.server_names(uid)
+            self.certificates.prepare(uid, groups, datetime.now(UTC), server_names=names)
+
+    def _new_uid(self) -> str:
+        if self.root.exists() and not self.root.is_dir():
+            raise RunFolderError(f"{self.root} is not a folder; choose another with --output")
+        if self.root.is_dir() and any(self.root.iterdir()):
+            if RunIdentity.of(self.root) is None:
+                raise RunFolderError(f"{self.root} is not empty; choose an empty or new folder with --output")
+            if self._is_final():
+                raise RunFolderError(f"{self.root} contains a run that has ended; {_ANOTHER}")
+            raise RunFolderError(
+                f"{self.root} contains a run that has not ended; continue it with --resume, or {_ANOTHER}"
+            )
+        return str(uuid4())
+
+    def _uid_to_resume(self, federation: Federation) -> str:
+        run = RunIdentity.of(self.root)
+        if run is None:
+            raise RunFolderError(f"{self.root} contains no run to resume; omit --resume to start a new one")
+        if self._is_final():
+            raise RunFolderError(f"{self.root} contains a run that has ended, so there is nothing to resume")
+        if run.federation != federation.metadata.name:
+            raise RunFolderError(
+                f"{self.root} contains a run of federation '{run.federation}', not of '{federation.metadata.name}'"
+            )
+        return run.uid
+
+    def _is_final(self) -> bool:
+        try:
+            summary: dict[str, Any] = json.loads(self.summary.read_text(encoding="utf-8"))
+        except FileNotFoundError:
+            return False
+        except (OSError, ValueError) as error:
+            raise RunFolderError(f"{self.summary} cannot be read; {_ANOTHER}") from error
+        return bool(summary.get("final"))

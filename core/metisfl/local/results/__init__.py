@@ -1,0 +1,1 @@
+"""What a local run produces: its outcome, summary, report, and the result for Python callers."""

@@ -1,0 +1,44 @@
+"""report.html: the web page with the data of a finished run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import yaml
+
+from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries
+from metisfl.host.files import write_text
+from metisfl.local.results.record import RunRecord
+from metisfl.page import report_page
+from metisfl.page.content import settings_document
+from metisfl.spec import parse_federation
+
+
+def write_report(record: RunRecord, target: Path) -> None:
+    """Write a single file that needs no network. Raises OSError."""
+    write_text(target, render(record))
+
+
+def render(record: RunRecord) -> str:
+    """The page for one run."""
+    document = record.document
+    federation = parse_federation(yaml.safe_load(record.federation_yaml))
+    return report_page(
+        ChangesDocument(
+            settings=settings_document(federation).model_copy(update={"yaml": record.federation_yaml}),
+            federation=head(document),
+            learners=document.learners,
+            evaluators=document.evaluators,
+            rounds=summaries(record.rounds),
+            models=list(record.models),
+            evaluations=list(record.evaluations),
+            activities=list(record.activities),
+            run=RunDocument(
+                ending=record.ending,
+                restarts=record.restarts,
+                seconds=record.seconds,
+                created_at=record.created_at,
+                versions=record.versions,
+            ),
+        )
+    )

@@ -1,0 +1,104 @@
+"""The result of `metisfl.run`."""
+
+from __future__ import annotations
+
+import html
+import io
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import ml_dtypes  # noqa: F401 - NumPy knows bfloat16 once this is imported
+import numpy as np
+from numpy.typing import NDArray
+from rich.console import Console
+from rich.table import Table
+from safetensors import safe_open
+
+from metisfl.display.formatting import number
+from metisfl.local.results.metrics import metrics_by_round
+from metisfl.local.results.record import RunRecord
+
+
+class MetricsTable(dict[str, NDArray[Any]]):
+    """Columns by name, for environments without pandas. `table["accuracy"].max()` works with both."""
+
+    def __repr__(self) -> str:
+        console = Console(file=io.StringIO(), width=200, color_system=None, force_jupyter=False)
+        table = Table(box=None, padding=(0, 2, 0, 0))
+        for name in self:
+            table.add_column(name, justify="right")
+        for row in self._rows():
+            table.add_row(*row)
+        with console.capture() as text:
+            console.print(table)
+        return "\n".join(line.rstrip() for line in text.get().splitlines())
+
+    def _repr_html_(self) -> str:
+        head = "".join(f"<th>{html.escape(name)}</th>" for name in self)
+        rows = "".join(f"<tr>{''.join(f'<td>{cell}</td>' for cell in row)}</tr>" for row in self._rows())
+        return f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>"
+
+    def _rows(self) -> Iterator[list[str]]:
+        for row in zip(*self.values(), strict=True):
+            at, *metrics = row
+            yield [str(at), *("" if math.isnan(value) else number(value) for value in metrics)]
+
+
+def metrics_table(record: RunRecord) -> MetricsTable:
+    """One row for each round, with the metrics of the model that it created.
+
+    Columns: `round`, metrics of held-out examples by name, metrics of training examples as `train_…`, and metrics of
+    evaluators as `evaluators_…`. Missing values are nan.
+    """
+    rounds = sorted(entry.number for entry in record.rounds)
+    values = {name: np.array([of.get(at, math.nan) for at in rounds]) for name, of in metrics_by_round(record).items()}
+    return MetricsTable({"round": np.array(rounds, np.int64)} | values)
+
+
+def as_data_frame(table: MetricsTable) -> Any:
+    """A pandas.DataFrame if pandas is installed, or else `table` itself."""
+    try:
+        import pandas
+    except ImportError:
+        return table
+    return pandas.DataFrame(table)
+
+
+@dataclass(frozen=True, repr=False)
+class RunResult:
+    """A federation that is complete."""
+
+    metrics: Any
+    """One row for each round: a pandas.DataFrame where pandas is installed, else a MetricsTable."""
+
+    rounds: int
+    seconds: float
+    folder: Path
+    """The run's folder, with logs and history."""
+
+    model_file: Path
+    """The trained model, in the safetensors format."""
+
+    report: Path
+    """An HTML page with the rounds."""
+
+    summary: str = field(repr=False)
+    """What `metisfl run` prints at the end."""
+
+    @cached_property
+    def model(self) -> dict[str, NDArray[Any]]:
+        """The trained model: names of tensors to arrays."""
+        return load_model(self.model_file)
+
+    def __repr__(self) -> str:
+        return self.summary
+
+
+def load_model(file: Path) -> dict[str, NDArray[Any]]:
+    """The tensors of a safetensors file. Raises OSError."""
+    with safe_open(file, framework="numpy") as tensors:
+        return {name: tensors.get_tensor(name) for name in tensors.keys()}  # noqa: SIM118 - it is no mapping

@@ -1,0 +1,127 @@
+"""A site's bundle: everything that learners outside of the cluster need to connect to a federation and enrol.
+
+It is a YAML file in the form of a Kubernetes object. With TLS it contains a private key, the group's bootstrap key, so
+only its owner may read the file. This key only allows the Enroll call, at most maxLearners times.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import yaml
+from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError
+from pydantic.alias_generators import to_camel
+
+from metisfl.formats import NewerFormatError, migrate_bundle
+from metisfl.host.files import write_private
+from metisfl.spec.documents import plain, read_documents
+from metisfl.spec.fields import Entrypoint, GroupName, ObjectName
+from metisfl.spec.problems import SpecError, problems_of
+from metisfl.spec.yaml_types import Dumper
+
+KIND = "SiteBundle"
+
+_Pem = Annotated[str, StringConstraints(pattern=r"^-----BEGIN ", max_length=65_536)]
+Endpoint = Annotated[str, StringConstraints(pattern=r"^(\[[0-9A-Fa-f:.]+\]|[^\s:/\[\]]+):[0-9]{1,5}$", max_length=260)]
+
+
+class BundleError(ValueError):
+    """The file is not a usable bundle. `problems` has one line for each problem."""
+
+    def __init__(self, problems: tuple[str, ...]) -> None:
+        self.problems = problems
+        super().__init__("; ".join(problems))
+
+
+class _Model(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel, populate_by_name=True, extra="forbid", frozen=True)
+
+
+class BundleTls(_Model):
+    """PEM: the federation's root, and the group's bootstrap certificate with its key."""
+
+    ca: _Pem
+    certificate: _Pem
+    key: _Pem
+    server_name: Annotated[str, StringConstraints(min_length=1, max_length=253)]
+    """Name in the controller's certificate, whatever address the learner connects to."""
+
+
+class BundleSpec(_Model):
+    """`endpoint`: host:port that the site connects to. `tls`: None if the federation does not use TLS."""
+
+    federation: ObjectName
+    group: GroupName
+    max_learners: Annotated[int, Field(ge=1, le=10_000)]
+    endpoint: Endpoint
+    entrypoint: Entrypoint
+    """The entrypoint in the federation's spec. A site may use a class of its own."""
+
+    tls: BundleTls | None = None
+
+
+class BundleMeta(_Model):
+    name: Annotated[str, StringConstraints(min_length=1, max_length=63)]
+
+
+class Bundle(BaseModel):
+    """The file."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True, populate_by_name=True)
+
+    api_version: Annotated[Literal["metisfl.dev/v1alpha1"], Field(alias="apiVersion")] = "metisfl.dev/v1alpha1"
+    kind: Literal["SiteBundle"] = "SiteBundle"
+    metadata: BundleMeta
+    spec: BundleSpec
+
+
+def make_bundle(spec: BundleSpec) -> Bundle:
+    return Bundle(metadata=BundleMeta(name=f"{spec.federation}-{spec.group}"), spec=spec)
+
+
+def read_bundle(path: Path) -> Bundle:
+    """Raises BundleError if the file is not a valid bundle, and OSError if it cannot be read."""
+    try:
+        documents = [document for document in read_documents(path) if document is not None]
+        if len(documents) != 1 or not isinstance(documents[0], dict) or documents[0].get("kind") != KIND:
+            raise BundleError(
+                (f"this is no bundle: it must hold one object of kind {KIND}, as `metisfl bundle` writes",)
+            )
+        return _parsed(documents[0])
+    except NewerFormatError as error:
+        raise BundleError((str(error),)) from error
+    except SpecError as error:
+        raise BundleError(error.problems) from error
+
+
+def _parsed(document: dict[str, Any]) -> Bundle:
+    migrated = plain(document)
+    migrate_bundle(migrated)
+    try:
+        return Bundle.model_validate_json(json.dumps(migrated), strict=True, by_alias=True, by_name=False)
+    except ValidationError as error:
+        raise BundleError(tuple(problems_of(error, Bundle, document))) from error
+
+
+def bundle_yaml(bundle: Bundle) -> str:
+    document = bundle.model_dump(mode="json", by_alias=True, exclude_none=True)
+    text: str = yaml.dump(document, Dumper=_Dumper, sort_keys=False)
+    return text
+
+
+def write_bundle(path: Path, bundle: Bundle) -> None:
+    """Create or replace the file, which only its owner can read, as it may contain a key. Raises OSError."""
+    write_private(path, bundle_yaml(bundle).encode())
+
+
+class _Dumper(Dumper):
+    """Writes PEM as block text, so that it is readable."""
+
+
+def _text(dumper: yaml.SafeDumper, value: str) -> yaml.ScalarNode:
+    return dumper.represent_scalar("tag:yaml.org,2002:str", value, style="|" if "\n" in value else None)
+
+
+_Dumper.add_representer(str, _text)

@@ -1,0 +1,202 @@
+"""A learner whose training is a round of its own controller, with a group of learners below it."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import httpx
+import xxhash
+
+from metisfl.api import FederationState
+from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
+from metisfl.variables import LearnerVariable as Variable
+from metisfl.wire.rpc import AGGREGATOR
+from metisfl_learner.aggregator.group_controller import GroupController
+from metisfl_learner.learner import (
+    Capability,
+    Evaluation,
+    Learner,
+    LearnerContext,
+    Progress,
+    TaskCancelled,
+    TrainingResult,
+    TrainingTask,
+    Weights,
+)
+from metisfl_learner.user_code.checks import DivergedError
+
+LONGEST_PAUSE = 0.5
+"""Seconds between two looks at the group's round. They are shorter at first, so that short rounds are not prolonged."""
+
+SILENT_SECONDS = 300.0
+"""How long the group's controller may not answer before its round is given up."""
+
+TOLD_EVERY = 30.0
+"""Seconds between two lines in the log about what is waited for."""
+
+
+class RoundFailedError(DivergedError):
+    """The group's round has no result; another one may have."""
+
+
+class Aggregator(Learner):
+    """See `metisfl.federation.groups`. The parent gets one model for each round, with the sum of the examples."""
+
+    framework = AGGREGATOR
+    supports = (Capability.PROXIMAL_TERM,)
+
+    def __init__(self, context: LearnerContext) -> None:
+        super().__init__(context)
+        endpoints, token = (Path(os.environ[name]) for name in (Variable.ENDPOINT_FILE, Variable.API_TOKEN_FILE))
+        self._controller = GroupController(endpoints, token)
+        self._wait("the group's first model", self._has_model)
+        document, tensors = self._controller.federation(), self._controller.tensors()
+        self.train_examples = sum(learner.train_examples for learner in document.learners)
+        self.test_examples = sum(learner.test_examples for learner in document.learners)
+        self.ties = tensors.ties
+        self._sent, self._frozen = tensors.sent, tensors.frozen
+        second = {name: first for name, first in tensors.ties.items() if first in tensors.sent}
+        self._names = [*self._sent, *second]
+        """Of the tensors that rounds change, tied ones under both names."""
+        unchanged = set(tensors.not_trainable)
+        self.not_trainable = {name for name in self._names if second.get(name, name) in unchanged}
+
+    def _has_model(self) -> bool:
+        return self._controller.federation().global_model is not None
+
+    def _wait(self, what: str, condition: Callable[[], bool]) -> None:
+        """The session goes on meanwhile, and the process can be ended."""
+        told = time.monotonic()
+        while True:
+            try:
+                if condition():
+                    return
+                state = self._controller.federation().message
+            except (httpx.HTTPError, OSError, ValueError) as error:
+                state = f"its controller does not answer yet ({type(error).__name__})"
+            if time.monotonic() - told > TOLD_EVERY:
+                told = time.monotonic()
+                self.context.logger.info("waiting for %s: %s", what, state)
+            time.sleep(LONGEST_PAUSE / 5)
+
+    # ---- the model
+
+    def _model(self, version: int | str) -> Weights:
+        return self._controller.model(version, self.context.state_dir)
+
+    def initial_weights(self) -> Weights:
+        arrays = self._model("latest")
+        return {name: arrays[name] for name in self._names}
+
+    def frozen_weights(self) -> Weights:
+        if not self._frozen:
+            return {}
+        arrays = self._model("latest")
+        return {name: arrays[name] for name in self._frozen}
+
+    def load_frozen_weights(self, weights: Weights) -> None:
+        raise RuntimeError(
+            "the frozen tensors of this group's learners have other values than the federation's: have all learners "
+            "load the same pretrained model"
+        )
+
+    # ---- rounds
+
+    def evaluate(self, weights: Weights) -> Evaluation:
+        asked = RoundRequest(id=f"evaluate/{_digest(weights)}", train=False)
+        return self._evaluation(self._follow(asked, weights, Progress(), lambda found: found.ended))
+
+    def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
+        """The round begins, and the learners go on with their training."""
+        asked = self._request(weights, task, evaluate=True)
+        return self._evaluation(
+            self._follow(asked, weights, task.progress, lambda found: found.ended or found.evaluation is not None)
+        )
+
+    def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        asked = self._request(weights, task, evaluate=False)
+        found = self._follow(asked, weights, task.progress, lambda found: found.ended).result
+        if found is None:
+            raise RoundFailedError("the group's controller has evaluated the model and not trained it")
+        self.context.logger.info(
+            "round %d: %d learners trained on %d examples", task.round, found.contributors, found.examples
+        )
+        arrays = self._model(found.version)
+        return TrainingResult(
+            {name: arrays[name] for name in self._names},
+            examples=found.examples,
+            batches=found.batches,
+            metrics=found.metrics,
+            epochs=float(task.epochs),
+        )
+
+    def federation_ended(self, reason: str) -> None:
+        self._controller.end(
+            EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        )
+
+    def _request(self, weights: Weights, task: TrainingTask, *, evaluate: bool) -> RoundRequest:
+        left = None if task.deadline is None else task.deadline - time.monotonic()
+        return RoundRequest(
+            # The same for both calls, and after a restart of this process.
+            id=f"{self.context.federation_uid}/{task.round}/{_digest(weights)}",
+            evaluate=evaluate,
+            deadline_seconds=left if left is None else max(left, 1.0),
+            round=task.round,
+            epochs=task.epochs,
+            steps=task.steps or 0,
+            batch_size=task.batch_size,
+            learning_rate=task.learning_rate,
+            proximal_mu=task.proximal_mu,
+            seed=task.seed,
+        )
+
+    def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
+        if found.evaluation is None:
+            return Evaluation(max(1, self.test_examples), {})
+        return Evaluation(found.evaluation.examples, found.evaluation.metrics)
+
+    def _follow(
+        self,
+        asked: RoundRequest,
+        weights: Weights,
+        progress: Progress,
+        done: Callable[[RequestedRoundDocument], bool],
+    ) -> RequestedRoundDocument:
+        """Have the round made, unless it is under way, and wait until it is `done`. Raises RoundFailedError and
+        TaskCancelled."""
+        pause, heard, again = 0.01, time.monotonic(), True
+        while True:
+            try:
+                found = self._controller.requested()
+                # One that has failed is made again once the parent asks again.
+                if found is None or found.id != asked.id or (found.message and again):
+                    found = self._controller.request(asked, {name: weights[name] for name in self._sent})
+            except httpx.HTTPStatusError as error:
+                raise RoundFailedError(f"the group's controller has refused the round: {error}") from error
+            except (httpx.HTTPError, OSError, ValueError) as error:
+                # It starts again, and goes on with the round.
+                if time.monotonic() - heard > SILENT_SECONDS:
+                    raise RoundFailedError(f"the group's controller does not answer: {error}") from error
+            else:
+                heard, again = time.monotonic(), False
+                if found.message:
+                    raise RoundFailedError(f"the group's round has failed: {found.message}")
+                if done(found):
+                    return found
+                progress.fraction = found.contributions / max(1, found.participants)
+            if progress.cancelled:
+                raise TaskCancelled
+            time.sleep(pause)
+            pause = min(1.2 * pause, LONGEST_PAUSE)
+
+
+def _digest(weights: Weights) -> str:
+    digest = xxhash.xxh3_128()
+    for name, array in weights.items():
+        digest.update(name.encode())
+        digest.update(array.data)
+    return digest.hexdigest()

@@ -1,0 +1,1 @@
+"""The connection to the controller: calls, transfers, certificates, the lease and retries."""

@@ -1,0 +1,181 @@
+"""The learner's client for the controller: six calls with time limits, on one connection.
+
+Unary calls have a time limit each. The transfer of a model can take as long as necessary, but each of its messages has
+a time limit. Its stream stays open for the next transfer. The Tasks stream exists as long as the federation. HTTP/2
+keepalive detects a controller that is gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Any, Self
+
+import grpc
+import grpc.aio
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.tls.names import LearnerIdentity
+from metisfl.wire import rpc
+from metisfl.wire.compression import Zstd
+from metisfl_learner.connection import transfers
+from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.tasks.execution import Result
+from metisfl_learner.updates.encoder import Content
+
+ENROLL_SECONDS = 20.0
+JOIN_SECONDS = 20.0
+LEAVE_SECONDS = 2.0
+WRITE_SECONDS = 60.0
+
+
+class StreamClosedError(Exception):
+    """The controller closed a Tasks stream normally, as it does when it shuts down."""
+
+
+class TaskStream:
+    """An open Tasks stream."""
+
+    def __init__(self, call: Any) -> None:
+        self._call = call
+        self._tasks: AsyncIterator[pb.Task] = aiter(call)
+
+    async def send(self, message: pb.LearnerMessage) -> None:
+        """Raises AioRpcError or asyncio.InvalidStateError if the stream is broken."""
+        async with asyncio.timeout(WRITE_SECONDS):
+            await self._call.write(message)
+
+    async def receive(self) -> pb.Task:
+        """The next task. Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
+        try:
+            return await anext(self._tasks)
+        except StopAsyncIteration:
+            raise StreamClosedError("the controller closed the stream") from None
+
+    def close(self) -> None:
+        self._call.cancel()
+
+
+class ControllerClient:
+    """All calls of `metisfl.v1.Controller`. Errors are raised as grpc.aio.AioRpcError with the server's message."""
+
+    def __init__(self, address: str, certificates: CertificateStore | None = None) -> None:
+        """With certificates, the connection uses mutual TLS, and `certify` must be called before all other calls."""
+        self.address = address
+        self._certificates = certificates
+        # They use the channel that is current when a stream is opened.
+        self._downloads = transfers.ReusableStream(lambda: self._download())
+        self._uploads = transfers.ReusableStream(lambda: self._upload())
+        self._use(
+            self._certified_channel() if certificates is None or certificates.usable() else self._bootstrap_channel()
+        )
+
+    def _use(self, channel: grpc.aio.Channel) -> None:
+        self._channel = channel
+        self._enroll = rpc.ENROLL.stub(self._channel)
+        self._join = rpc.JOIN.stub(self._channel)
+        self._tasks = rpc.TASKS.stub(self._channel)
+        self._download = rpc.DOWNLOAD.stub(self._channel)
+        self._upload = rpc.UPLOAD.stub(self._channel)
+        self._leave = rpc.LEAVE.stub(self._channel)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._channel.close()
+
+    # ---- certificates; without a store there are none, and nothing happens here
+
+    @property
+    def identity(self) -> LearnerIdentity | None:
+        """The identity in this learner's certificate."""
+        certified = self._certificates.certified if self._certificates else None
+        return certified.identity if certified else None
+
+    async def certify(self) -> None:
+        """Make sure that there is a certificate that the controller should accept, and enrol if necessary. Also raises
+        FatalError."""
+        if self._certificates is not None and not self._certificates.usable():
+            await self._replace(self._bootstrap_channel())
+            await self._certificates.enrol(self._ask)
+            await self._replace(self._certified_channel())
+
+    async def renewal_due(self) -> None:
+        """Return when the certificate should be renewed."""
+        if self._certificates is None:
+            await asyncio.Event().wait()
+            return
+        await asyncio.sleep(max(0.0, self._certificates.seconds_to_renewal))
+
+    @property
+    def renewal_urgent(self) -> bool:
+        """Whether half of the time for a renewal has passed."""
+        return self._certificates is not None and self._certificates.renewal_urgent
+
+    async def renew(self) -> None:
+        """Request the next certificate. Call `reopen` to use it. Also raises FatalError."""
+        if self._certificates is not None:
+            await self._certificates.enrol(self._ask)
+
+    async def reopen(self) -> None:
+        """Use a new connection, because a channel keeps its certificate. Calls on the old connection are
+        interrupted."""
+        await self._replace(self._certified_channel())
+
+    def forget_certificate(self) -> None:
+        """The controller does not know the certificate. `certify` will enrol again."""
+        if self._certificates is not None:
+            self._certificates.discard()
+
+    async def _ask(self, request: pb.EnrollRequest) -> pb.EnrollResponse:
+        response: pb.EnrollResponse = await self._enroll(request, timeout=ENROLL_SECONDS)
+        return response
+
+    async def _replace(self, channel: grpc.aio.Channel) -> None:
+        before = self._channel
+        self._use(channel)
+        await before.close()
+
+    def _certified_channel(self) -> grpc.aio.Channel:
+        if self._certificates is None:
+            return grpc.aio.insecure_channel(self.address, options=rpc.CHANNEL_OPTIONS)
+        return self._secure_channel(self._certificates, self._certificates.credentials())
+
+    def _bootstrap_channel(self) -> grpc.aio.Channel:
+        assert self._certificates is not None
+        return self._secure_channel(self._certificates, self._certificates.bootstrap())
+
+    def _secure_channel(self, certificates: CertificateStore, credentials: grpc.ChannelCredentials) -> grpc.aio.Channel:
+        # Sent as SNI and expected in the certificate, whatever name or address the learner connects to.
+        named = ("grpc.ssl_target_name_override", certificates.trust.server_name)
+        return grpc.aio.secure_channel(self.address, credentials, options=(*rpc.CHANNEL_OPTIONS, named))
+
+    # ---- taking part
+
+    async def join(self, request: pb.JoinRequest) -> pb.JoinResponse:
+        response: pb.JoinResponse = await self._join(request, timeout=JOIN_SECONDS)
+        return response
+
+    def tasks(self) -> TaskStream:
+        return TaskStream(self._tasks())
+
+    async def download(self, lease_id: str, into: transfers.Incoming) -> None:
+        """Start or resume a download. Also raises TransferError."""
+        await self._downloads.transfer(lambda call: transfers.receive(call, lease_id, into))
+
+    async def upload(self, lease_id: str, result: Result, packer: Zstd | None) -> pb.Receipt:
+        """Upload a result, starting where the controller asks for it, after the frozen tensors that belong to it. Also
+        raises TransferError."""
+        if result.frozen is not None:
+            receipt = await self._send(lease_id, result, result.frozen, None)
+            if receipt.outcome not in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
+                return receipt
+        return await self._send(lease_id, result, result.content, packer)
+
+    async def _send(self, lease_id: str, result: Result, content: Content, packer: Zstd | None) -> pb.Receipt:
+        first = transfers.header(lease_id, result, content)
+        return await self._uploads.transfer(lambda call: transfers.send(call, first, content, packer))
+
+    async def leave(self, lease_id: str, error: str = "") -> None:
+        await self._leave(pb.LeaveRequest(lease_id=lease_id, error=error), timeout=LEAVE_SECONDS)

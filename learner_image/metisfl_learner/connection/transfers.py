@@ -1,0 +1,333 @@
+"""Downloads models and uploads results in verified chunks. Interrupted transfers are resumed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from typing import Any, BinaryIO, Protocol, TypeVar
+
+import grpc.aio
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.wire import frames
+from metisfl.wire.compression import Zstd
+from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk
+from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
+from metisfl.wire.limits import CHUNK_BYTES
+from metisfl.wire.reassembly import Reassembly
+from metisfl.wire.sections import CONTROL_SECTION, MODEL_SECTION, Sections
+from metisfl.wire.unsent import FrozenSection
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.tasks.execution import ReceivedModel, Result
+from metisfl_learner.updates.encoder import Content
+
+T = TypeVar("T")
+
+STALL_SECONDS = 60.0
+"""Time limit for sending or receiving one message of a stream."""
+
+GRANT_SECONDS = 600.0
+"""Time limit until the controller is ready to receive an upload, because it limits their number."""
+
+RECEIPT_SECONDS = 300.0
+"""Time limit for the receipt after the last byte."""
+
+
+END_SECONDS = 5.0
+"""Time limit for the controller to end a stream after its last message."""
+
+# Status codes of gRPC for a stream that has ended unnoticed. It can be INTERNAL even if the stream ended normally.
+_GONE = (grpc.StatusCode.INTERNAL, grpc.StatusCode.UNAVAILABLE)
+
+
+class TransferError(Exception):
+    """A transfer was interrupted or received wrong data. It can be tried again."""
+
+
+class StreamEndedError(TransferError):
+    """The stream ended although a message was expected, or before anything could be sent."""
+
+
+class ReusableStream:
+    """A model stream that stays open for the next transfer. Concurrent transfers use separate streams."""
+
+    def __init__(self, open_stream: Callable[[], Any]) -> None:
+        self._open = open_stream
+        self._idle: Any = None
+
+    async def transfer(self, one: Callable[[Any], Awaitable[T]]) -> T:
+        """Run a transfer on the stream. If it raises, the stream is closed."""
+        call, self._idle = self._idle, None
+        if call is not None and not call.done():
+            # The controller or a proxy may have closed it while it was idle, or may be closing it now.
+            with suppress(StreamEndedError):
+                return await self._on(call, one)
+        return await self._on(self._open(), one)
+
+    async def _on(self, call: Any, one: Callable[[Any], Awaitable[T]]) -> T:
+        try:
+            result = await one(call)
+        except BaseException:
+            call.cancel()
+            raise
+        if call.done():
+            return result
+        before, self._idle = self._idle, call
+        if before is not None:
+            before.cancel()
+        return result
+
+
+class Incoming(Protocol):
+    """The data that a Download stream receives."""
+
+    arriving: Reassembly
+
+    @property
+    def what(self) -> str:
+        """A description for messages."""
+        ...
+
+    def request(self, lease_id: str) -> pb.DownloadRequest: ...
+
+    def header(self, message: pb.DownloadHeader) -> None: ...
+
+    def chunk(self, chunk: ChunkFrame) -> None: ...
+
+
+class Download:
+    """The download of an encoded version. `arriving` has the progress of each section, from which another attempt
+    continues."""
+
+    def __init__(self, version: int, sections: Sections) -> None:
+        self.version = version
+        self.sections = sections
+        self.place: Buffer = aligned_zeros(sections.nbytes)
+        self.arriving = Reassembly(*sections.sizes)
+
+    @property
+    def what(self) -> str:
+        return f"version {self.version}"
+
+    def received(self) -> ReceivedModel:
+        """The received model, decoded."""
+        parts = {name: encoding.decode(part) for name, encoding, part in self.sections.of_place(self.place)}
+        return ReceivedModel(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
+
+    def request(self, lease_id: str) -> pb.DownloadRequest:
+        """Requests the missing data."""
+        return pb.DownloadRequest(
+            lease_id=lease_id,
+            model_version=self.version,
+            codec=self.sections.model.codec.number,
+            offsets=self.arriving.offsets,
+        )
+
+    def header(self, message: pb.DownloadHeader) -> None:
+        """Raises TransferError if the header is for another version, and FatalError if the model cannot belong to this
+        learner."""
+        if message.model_version != self.version:
+            raise TransferError(f"requested version {self.version}, but received something else")
+        for (_, encoding), section in zip(self.sections.encodings, message.sections, strict=False):
+            self._check_layout(encoding.layout, section.layout)
+        mismatch = self.sections.mismatch(message.sections)
+        if mismatch is not None:
+            raise TransferError(f"version {self.version} does not have the agreed encoding: {mismatch}")
+
+    def _check_layout(self, expected: Layout, announced: model_pb2.Layout) -> None:
+        try:
+            layout = Layout.from_proto(announced)
+        except LayoutError as error:
+            raise TransferError(f"version {self.version} has a layout that is not valid: {error}") from error
+        if layout != expected:
+            difference = "; ".join(expected.difference(layout))
+            raise FatalError(
+                ExitCode.REFUSED, f"model version {self.version} has another layout than this learner: {difference}"
+            )
+
+    def chunk(self, chunk: ChunkFrame) -> None:
+        """Raises FrameError unless this is the next chunk."""
+        self.arriving.take(chunk)
+        start = self.sections.starts[chunk.section] + chunk.offset
+        self.place.data[start : start + len(chunk.data)] = chunk.data
+
+
+class FrozenDownload:
+    """The download of the file with the federation's frozen tensors."""
+
+    what = "the frozen tensors"
+
+    def __init__(self, sha256: str, nbytes: int, file: BinaryIO) -> None:
+        self.file = file
+        self.arriving = Reassembly(nbytes)
+        self._sha256 = sha256
+
+    def request(self, lease_id: str) -> pb.DownloadRequest:
+        """Requests the missing data."""
+        return pb.DownloadRequest(
+            lease_id=lease_id, frozen_sha256=bytes.fromhex(self._sha256), offsets=self.arriving.offsets
+        )
+
+    def header(self, message: pb.DownloadHeader) -> None:
+        """Raises TransferError if the header is not for this file."""
+        if list(message.sections) != FrozenSection(self.arriving.nbytes).announce():
+            raise TransferError("asked for the frozen tensors, and something else came")
+
+    def chunk(self, chunk: ChunkFrame) -> None:
+        """Raises FrameError unless this is the next chunk."""
+        self.arriving.take(chunk)
+        self.file.seek(chunk.offset)
+        self.file.write(chunk.data)
+
+
+def fraction_of(incoming: Incoming) -> float:
+    """The fraction that has been received."""
+    return incoming.arriving.received / max(1, incoming.arriving.nbytes)
+
+
+async def receive(call: Any, lease_id: str, into: Incoming) -> None:
+    """Request and receive the missing data of `into` on a Download stream. Raises AioRpcError or TransferError.
+    Received data are kept."""
+    try:
+        messages: AsyncIterator[pb.DownloadResponse | Chunk | FrameError] = aiter(call)
+        await _begin(call, into.request(lease_id))
+        first = await _next(messages, STALL_SECONDS)
+        if not isinstance(first, pb.DownloadResponse) or first.WhichOneof("part") != "header":
+            raise TransferError(f"a download must begin with its header, not with {_name(first)}")
+        into.header(first.header)
+        while isinstance(message := await _next(messages, STALL_SECONDS), Chunk):
+            # In a thread, because heartbeats must not be delayed.
+            if isinstance(message, PackedChunk):
+                message = await asyncio.to_thread(message.unpacked)
+            into.chunk(message)
+        if not isinstance(message, pb.DownloadResponse) or message.WhichOneof("part") != "finish":
+            raise TransferError(f"the download was interrupted by {_name(message)}")
+        into.arriving.finish(message.finish)
+    except FrameError as error:
+        raise TransferError(f"the download of {into.what} was interrupted: {error}") from error
+
+
+def header(lease_id: str, result: Result, content: Content) -> pb.UploadRequest:
+    """The first message of an upload of `content`, which belongs to `result`."""
+    return pb.UploadRequest(
+        header=pb.UploadHeader(
+            lease_id=lease_id,
+            task_id=result.task_id,
+            kind=content.kind,
+            base_version=result.base_version,
+            sections=content.sections.announce(),
+            report=result.report,
+            unsent=result.unsent.to_proto() if result.unsent else None,
+        )
+    )
+
+
+async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zstd | None = None) -> pb.Receipt:
+    """Send a result on an Upload stream and wait for the receipt. If the receipt arrives early, nothing more is sent.
+    Raises AioRpcError or TransferError."""
+    replies: AsyncIterator[pb.UploadResponse] = aiter(call)
+    receipt: asyncio.Task[pb.UploadResponse] | None = None
+    try:
+        await _begin(call, first)
+        reply = await _next(replies, GRANT_SECONDS)
+        if reply.WhichOneof("reply") == "receipt":
+            await _ended(replies)
+            return reply.receipt
+        offsets = _granted(reply, content)
+        # Read while sending, because the receipt may arrive early, and gRPC discards unread messages when a stream
+        # ends.
+        receipt = asyncio.create_task(_next(replies, None))
+        whole = await _send_rest(call, content, packer, offsets, receipt)
+        reply = await _within(RECEIPT_SECONDS, receipt, "no receipt was received")
+        if reply.WhichOneof("reply") != "receipt":
+            raise TransferError("received a second grant instead of the receipt")
+        if not whole:
+            await _ended(replies)
+        return reply.receipt
+    finally:
+        if receipt is not None:
+            receipt.cancel()
+            await asyncio.gather(receipt, return_exceptions=True)
+
+
+async def _send_rest(
+    call: Any, content: Content, packer: Zstd | None, offsets: list[int], receipt: asyncio.Task[pb.UploadResponse]
+) -> bool:
+    """Returns False if the receipt arrived before everything was sent."""
+    for section, (buffer, offset) in enumerate(zip(content.buffers, offsets, strict=True)):
+        for start in range(offset, buffer.size, CHUNK_BYTES):
+            if receipt.done():
+                return False
+            block = buffer.data[start : start + CHUNK_BYTES]
+            if packer is None:
+                chunk = frames.encode_chunk(section, start, block)
+            else:
+                # In a thread, because high compression levels take half a second for each block, and heartbeats must
+                # not be delayed.
+                chunk = await asyncio.to_thread(frames.encode_chunk, section, start, block, packer)
+            await _write(call, chunk)
+    await _write(call, pb.UploadRequest(finish=model_pb2.Finish(section_checksums=content.checksums)))
+    return True
+
+
+async def _begin(call: Any, message: pb.UploadRequest | pb.DownloadRequest) -> None:
+    """Send the first message of a transfer. Raises StreamEndedError if it could not be sent, because the stream had
+    already ended."""
+    try:
+        await _write(call, message)
+    except grpc.aio.AioRpcError as error:
+        if error.code() not in _GONE:
+            raise
+        raise StreamEndedError(f"{error.code().name}: {error.details()}") from error
+
+
+async def _write(call: Any, message: pb.UploadRequest | pb.DownloadRequest | bytes) -> None:
+    # InvalidStateError: the controller has ended the stream. Reading from it returns the reason.
+    with suppress(asyncio.InvalidStateError):
+        await _within(STALL_SECONDS, call.write(message), "the controller accepts no data")
+
+
+def _granted(reply: pb.UploadResponse, content: Content) -> list[int]:
+    """Where to continue in each section."""
+    sizes = content.sections.sizes
+    offsets = list(reply.grant.offsets) or [0] * len(sizes)
+    if (
+        reply.WhichOneof("reply") != "grant"
+        or len(offsets) != len(sizes)
+        or not all(map(frames.is_border, offsets, sizes))
+    ):
+        raise TransferError("the controller answered an upload with neither a receipt nor a usable grant")
+    return offsets
+
+
+async def _next(messages: AsyncIterator[T], seconds: float | None) -> T:
+    try:
+        async with asyncio.timeout(seconds):
+            return await anext(messages)
+    except StopAsyncIteration:
+        raise StreamEndedError("the controller ended the stream early") from None
+    except TimeoutError:
+        raise TransferError(f"nothing was received for {seconds:.0f} s") from None
+
+
+async def _ended(messages: AsyncIterator[Any]) -> None:
+    """Wait for the controller to end the stream. Cancelling it would interrupt the controller's remaining work for this
+    call."""
+    with suppress(TransferError, grpc.aio.AioRpcError):
+        await _next(messages, END_SECONDS)
+
+
+async def _within(seconds: float, awaitable: Awaitable[T], complaint: str) -> T:
+    try:
+        async with asyncio.timeout(seconds):
+            return await awaitable
+    except TimeoutError:
+        raise TransferError(f"{complaint} for {seconds:.0f} s") from None
+
+
+def _name(message: pb.DownloadResponse | FrameError | Chunk) -> str:
+    if isinstance(message, pb.DownloadResponse):
+        return f"'{message.WhichOneof('part')}'"
+    return "a chunk" if isinstance(message, Chunk) else str(message)

@@ -1,0 +1,1 @@
+"""How updates are protected before they leave the learner."""

@@ -1,0 +1,1 @@
+"""The learner's process: its settings, its start and its end."""

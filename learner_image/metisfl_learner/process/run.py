@@ -1,0 +1,167 @@
+"""Runs one learner process: loads the entrypoint, runs the session, and leaves the federation."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Collection
+
+import grpc.aio
+
+from metisfl import __version__, logs
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.identities import Identities
+from metisfl.wire.capabilities import announced
+from metisfl.wire.codecs import CodecError
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS, PROTOCOL_VERSION
+from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
+from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.retry import Backoff
+from metisfl_learner.exits import ExitCode, FatalError, shareable_text
+from metisfl_learner.learner import Capability, Learner, LearnerContext, PartitionPlace
+from metisfl_learner.privacy.identity_files import read_identities
+from metisfl_learner.process.settings import Settings
+from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
+from metisfl_learner.session.loop import Session
+from metisfl_learner.tasks.execution import PreparedLearner, prepare
+from metisfl_learner.user_code.loading import EntrypointError, load_class
+from metisfl_learner.user_code.worker import Worker
+
+REPORT_SECONDS = 15.0
+"""Time limit for telling the controller that the entrypoint cannot be loaded."""
+
+
+async def run(settings: Settings, worker: Worker) -> None:
+    """Returns after STOP or a termination signal. Raises FatalError otherwise."""
+    ended = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, ended.set)
+    learning = asyncio.create_task(_run_learner(settings, worker))
+    signalled = asyncio.create_task(ended.wait())
+    listening = asyncio.create_task(dump_stacks_when_blocked())
+    try:
+        await asyncio.wait({learning, signalled}, return_when=asyncio.FIRST_COMPLETED)
+        if learning.done():
+            await learning
+            if settings.park_after_stop:
+                await signalled
+    finally:
+        for task in (learning, signalled, listening):
+            task.cancel()
+        await asyncio.gather(learning, signalled, listening, return_exceptions=True)
+
+
+async def _run_learner(settings: Settings, worker: Worker) -> None:
+    log = logs.logger(__name__, learner=settings.learner)
+    async with ControllerClient(settings.controller, certificates(settings)) as client:
+        try:
+            with log_when_slow(worker, f"importing {settings.entrypoint}", log):
+                learner_class = await worker.run(lambda: load_class(settings.entrypoint))
+        except EntrypointError as error:
+            message = shareable_text(error, share_text=settings.share_errors)
+            await _report(client, join_request(settings, "unknown", list(Capability)), message)
+            raise
+        session = Session(
+            client,
+            join_request(settings, learner_class.framework, learner_class.supports),
+            lambda terms: _prepare(settings, learner_class, terms),
+            worker,
+            settings.connect_deadline_seconds,
+            log,
+            share_errors=settings.share_errors,
+            share_metrics=settings.share_metrics,
+            identities=_identities(settings),
+        )
+        error_text = ""
+        try:
+            await session.run()
+        except FatalError as error:
+            error_text = shareable_text(error, share_text=settings.share_errors)
+            raise
+        except Exception as error:
+            unexpected = FatalError(ExitCode.UNEXPECTED, f"unexpected {type(error).__name__}: {error}")
+            unexpected.__cause__ = error
+            error_text = shareable_text(unexpected, share_text=settings.share_errors)
+            raise
+        except asyncio.CancelledError:
+            log.info("stopping on request")
+            raise
+        finally:
+            if session.lease.id is not None:
+                await _leave(client, session.lease.id, error_text, log)
+
+
+def certificates(settings: Settings) -> CertificateStore | None:
+    """Raises FatalError."""
+    if settings.tls_dir is None or settings.state_dir is None:
+        return None
+    return CertificateStore(settings.tls_dir, settings.state_dir, settings.group, settings.ordinal, settings.instance)
+
+
+def _identities(settings: Settings) -> Identities | None:
+    """Raises FatalError."""
+    if settings.identity is None or settings.peers is None:
+        return None
+    return read_identities(settings.identity, settings.peers)
+
+
+def join_request(settings: Settings, framework: str, supports: Collection[Capability]) -> pb.JoinRequest:
+    return pb.JoinRequest(
+        protocol_version=PROTOCOL_VERSION,
+        group=settings.group,
+        ordinal=settings.ordinal or 0,
+        framework=framework,
+        software_version=__version__,
+        codecs=supported_codecs(),
+        compressions=supported_compressions(),
+        capabilities=announced(supports),
+    )
+
+
+def _prepare(settings: Settings, learner_class: type[Learner], terms: pb.JoinResponse) -> PreparedLearner:
+    context = LearnerContext(
+        learner_id=terms.learner_id,
+        federation=terms.federation,
+        parameters={**terms.parameters, **settings.parameters},
+        partition=PartitionPlace(terms.partition.index, terms.partition.count),
+        state_dir=settings.state_dir,
+        evaluator=terms.evaluator,
+        logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
+        federation_uid=terms.federation_uid,
+    )
+    try:
+        transport = Transport.of(terms)
+    except CodecError as error:
+        raise FatalError(
+            ExitCode.REFUSED,
+            f"the controller needs something that this learner does not support: {error}; use images of the "
+            "same release",
+        ) from error
+    return prepare(settings.entrypoint, learner_class, context, transport, terms.federation_uid)
+
+
+async def _report(client: ControllerClient, request: pb.JoinRequest, message: str) -> None:
+    """Tell the controller why this learner cannot take part, if the controller is reachable."""
+    backoff = Backoff(give_up_after=REPORT_SECONDS)
+    while True:
+        try:
+            await client.certify()
+            if client.identity is not None:
+                request.ordinal = client.identity.ordinal
+            terms = await client.join(request)
+            await client.leave(terms.lease.id, message[:MAX_ERROR_CHARACTERS])
+            return
+        except grpc.aio.AioRpcError:
+            delay = backoff.delay()
+            if delay is None:
+                return
+            await asyncio.sleep(delay)
+
+
+async def _leave(client: ControllerClient, lease_id: str, error: str, log: logs.ContextLogger) -> None:
+    try:
+        await client.leave(lease_id, error[:MAX_ERROR_CHARACTERS])
+    except grpc.aio.AioRpcError as failure:
+        log.debug("could not sign off: %s", failure.details())

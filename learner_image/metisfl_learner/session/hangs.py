@@ -1,0 +1,112 @@
+"""Detects learner code that hangs, logs where it is, and finally ends the process.
+
+The learner's thread cannot be stopped from outside. While its code continues with a cancelled task, other tasks wait,
+so the controller is informed and does not include the learner in rounds. Code that is only slow looks the same, but
+waiting for it does no harm. It can continue for as long as it had already taken when it was cancelled, and at least for
+`patience_seconds`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import time
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from metisfl.logs import ContextLogger
+from metisfl_learner.connection.lease import Lease
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.user_code.loading import place
+from metisfl_learner.user_code.worker import Call, Worker
+
+POLL_SECONDS = 0.1
+"""Interval for checking whether an overdue call has returned."""
+
+SLOW_SECONDS = 60.0
+"""How long creating a learner may take, or the learner may be silent, before the log says where its code is."""
+
+
+class HangWatch:
+    """Monitors one worker. After the duration of a lease, its code counts as unresponsive."""
+
+    def __init__(self, worker: Worker, lease: Lease, log: ContextLogger) -> None:
+        self.patience_seconds = 0.0
+        """Set by the code that gives tasks to the worker."""
+        self._worker = worker
+        self._lease = lease
+        self._log = log
+        self._late: Call | None = None
+
+    @property
+    def unresponsive(self) -> bool:
+        """Whether tasks are waiting for code that should have returned long ago."""
+        return self._late is not None and not self._late.result.done()
+
+    async def run(self) -> None:
+        """Runs until cancelled. Raises FatalError if the code has not returned in time."""
+        while True:
+            await self._wait_for(await self._worker.abandoned.get())
+
+    async def _wait_for(self, call: Call) -> None:
+        patience = max(self.patience_seconds, call.abandoned_at - call.began_at)
+        if await _returns_before(call, call.abandoned_at + min(self._lease.seconds, patience)):
+            return
+        self._late = call
+        self._log.warning(
+            "%s is still running a task that was cancelled %.0f s ago. The controller sends this learner no tasks "
+            "until it returns; after %.0f s the learner ends. It is at:\n%s",
+            call.what,
+            time.monotonic() - call.abandoned_at,
+            patience,
+            _stack_text(self._worker),
+        )
+        if await _returns_before(call, call.abandoned_at + patience):
+            self._log.info("%s has returned: the learner gets tasks again", call.what)
+            return
+        stack = self._worker.stack()
+        self._log.error("%s hangs. It is at:\n%s", call.what, _stack_text(self._worker))
+        raise FatalError(
+            ExitCode.UNRESPONSIVE,
+            f"{call.what} hangs ({place(stack)}): it began {time.monotonic() - call.began_at:.0f} s ago, and its task "
+            f"was cancelled {patience:.0f} s ago. If it is only slow, raise parameter cancelSeconds, or call "
+            "task.report() in train(), which ends it when it is cancelled",
+        )
+
+
+async def dump_stacks_when_blocked() -> None:
+    """Runs until cancelled. If code holds the interpreter lock, no other thread can run, including those of this
+    program. Then all stacks are written to standard error without the lock."""
+    try:
+        while True:
+            faulthandler.dump_traceback_later(SLOW_SECONDS)
+            await asyncio.sleep(SLOW_SECONDS / 4)
+    finally:
+        faulthandler.cancel_dump_traceback_later()
+
+
+@contextmanager
+def log_when_slow(worker: Worker, what: str, log: ContextLogger) -> Iterator[None]:
+    """Log the position of the learner's code if this takes long. It is not cancelled, so `HangWatch` would not report
+    it."""
+
+    def tell() -> None:
+        log.warning("%s takes longer than %.0f s. It is at:\n%s", what, SLOW_SECONDS, _stack_text(worker))
+
+    timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, tell)
+    try:
+        yield
+    finally:
+        timer.cancel()
+
+
+async def _returns_before(call: Call, deadline: float) -> bool:
+    """Whether the call returns before the deadline."""
+    while not call.result.done() and (left := deadline - time.monotonic()) > 0:  # noqa: ASYNC110 - a thread tells nobody
+        await asyncio.sleep(min(POLL_SECONDS, left))
+    return call.result.done()
+
+
+def _stack_text(worker: Worker) -> str:
+    return "".join(traceback.format_list(worker.stack())).rstrip()

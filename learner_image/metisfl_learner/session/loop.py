@@ -1,0 +1,309 @@
+"""A learner's session with its controller: joins, opens the Tasks stream, executes tasks, and reconnects after
+interruptions."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext, suppress
+
+import grpc
+import grpc.aio
+
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.identities import Identities
+from metisfl.wire.capabilities import IDENTITY_KEYS, Need, refusal
+from metisfl.wire.rpc import AGGREGATOR
+from metisfl_learner.connection.certificates import explain_tls_error
+from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
+from metisfl_learner.connection.lease import Lease
+from metisfl_learner.connection.retry import REFUSALS, Backoff
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.session.hangs import HangWatch, log_when_slow
+from metisfl_learner.session.outbox import Outbox
+from metisfl_learner.session.task_runner import TaskRunner
+from metisfl_learner.session.task_tracker import Stop
+from metisfl_learner.tasks.execution import PreparedLearner
+from metisfl_learner.user_code.worker import Worker
+
+ANSWER_SECONDS = 1.0
+"""Time between Ready and further messages. If a stream is refused while a message is being written, gRPC reports an
+internal error instead of the refusal."""
+
+CLOSE_SECONDS = 1.0
+"""After a failed write: how long to wait for the reason why the stream broke."""
+
+RENEWAL_SECONDS = 0.2
+"""Interval for checking whether a certificate can be renewed."""
+
+RETRY_SECONDS = 2.0
+"""Delay after a failed renewal."""
+
+ALIVE_SECONDS = 60.0
+"""A stream that was open for longer than this had a running controller, even if it sent nothing: gRPC pings the other
+side every 20 s, and waits for 20 s. Messages that were sent prove nothing, because a proxy may have accepted them."""
+
+MAX_UNANSWERED = 2
+"""After this number of consecutive attempts without a response, for whatever reason, the learner joins again. Some
+proxies lose the status that says that the lease has ended."""
+
+_PASSES_SIGNATURES = Need(IDENTITY_KEYS, "this learner has an identity key", "join without it")
+
+_BROKEN_STREAM = (grpc.aio.AioRpcError, asyncio.InvalidStateError, TimeoutError)
+
+
+class _RenewedError(Exception):
+    """There is a new certificate, which the current stream does not use."""
+
+
+class Session:
+    """Runs until the controller sends STOP.
+
+    `prepare`: creates the learner from the controller's response to Join. It runs in the worker and may raise
+    FatalError. It is only called again if a later Join returns different settings.
+    """
+
+    def __init__(
+        self,
+        client: ControllerClient,
+        request: pb.JoinRequest,
+        prepare: Callable[[pb.JoinResponse], PreparedLearner],
+        worker: Worker,
+        connect_deadline_seconds: float,
+        log: ContextLogger,
+        needs: Sequence[Need] = (),
+        *,
+        share_errors: bool = False,
+        share_metrics: bool = True,
+        identities: Identities | None = None,
+    ) -> None:
+        """`needs`: capabilities that the controller must have. `identities`: those of the learners in a federation with
+        secure aggregation."""
+        self.lease = Lease()
+        self._identities = identities
+        self._needs = needs if identities is None else [*needs, _PASSES_SIGNATURES]
+        self._client = client
+        self._request = request
+        self._prepare = prepare
+        self._worker = worker
+        self._log = log
+        self._watch = HangWatch(worker, self.lease, log)
+        self._share_errors = share_errors
+        self._share_metrics = share_metrics
+        self._outbox = Outbox()
+        self._backoff = Backoff(give_up_after=connect_deadline_seconds)
+        self._prepared_for: pb.JoinResponse | None = None
+        self._runner: TaskRunner | None = None
+        self._served = False
+
+    async def run(self) -> None:
+        """Returns after STOP. Raises FatalError if this learner cannot continue."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                watching = group.create_task(self._watch.run())
+                reason = await self._serve(group)
+                self._log.info("stopping: %s", reason)
+                watching.cancel()
+                if self._runner is not None:
+                    self._runner.cancel_all()
+                    await self._runner.tell_end(reason)
+        except BaseExceptionGroup as errors:
+            error = errors.exceptions[0]
+            raise error from error.__cause__
+        finally:
+            # This is how the learner's code learns that its result is no longer needed.
+            if self._runner is not None:
+                self._runner.cancel_all()
+
+    async def _serve(self, group: asyncio.TaskGroup) -> str:
+        while True:
+            try:
+                await self._client.certify()
+                runner, terms = await self._ensure_joined(group)
+                return await self._run_stream(runner, terms)
+            except _RenewedError:
+                self._log.info("the certificate was renewed: reconnecting")
+                await self._client.reopen()
+            except grpc.aio.AioRpcError as error:
+                await self._recover(error.code(), error.details() or "")
+            except StreamClosedError as error:
+                await self._recover(None, str(error))
+
+    async def _ensure_joined(self, group: asyncio.TaskGroup) -> tuple[TaskRunner, pb.JoinResponse]:
+        if self.lease.id is None:
+            await self._join()
+        terms = await self.lease.terms()
+        if self._runner is None:
+            # An aggregator waits for its group, and says so itself.
+            waits = self._request.framework == AGGREGATOR
+            with nullcontext() if waits else log_when_slow(self._worker, "setting the learner up", self._log):
+                prepared = await self._worker.run(lambda: self._prepare(terms))
+            if message := refusal(prepared.needs, terms.capabilities, "controller"):
+                raise FatalError(ExitCode.REFUSED, message)
+            self._watch.patience_seconds = prepared.cancel_seconds
+            self._runner = TaskRunner(
+                group,
+                self._client,
+                self._worker,
+                prepared,
+                self.lease,
+                self._outbox,
+                self._watch,
+                self._log,
+                share_errors=self._share_errors,
+                share_metrics=self._share_metrics,
+                evaluator=terms.evaluator,
+                masker=self._masker(prepared.threads, terms),
+            )
+        return self._runner, terms
+
+    def _masker(self, threads: int, terms: pb.JoinResponse) -> UpdateMasker | None:
+        if terms.evaluator:
+            return None
+        if not terms.HasField("secure_aggregation"):
+            if self._identities is not None:
+                raise FatalError(
+                    ExitCode.REFUSED,
+                    "this learner has an identity key, and the federation does not mask updates: set "
+                    "privacy.secureAggregation in a new federation, or join without an identity key",
+                )
+            return None
+        self._log.info("updates are masked: the controller learns only the sum of several learners' updates")
+        return UpdateMasker(terms.secure_aggregation, threads, self._log, self._identities)
+
+    async def _join(self) -> None:
+        if self._client.identity is not None:
+            self._request.ordinal = self._client.identity.ordinal
+        try:
+            terms = await self._client.join(self._request)
+        except grpc.aio.AioRpcError as error:
+            if error.code() == grpc.StatusCode.UNAUTHENTICATED:
+                # The controller has lost its state, or the learner was disconnected for too long.
+                self._client.forget_certificate()
+            raise
+        self._backoff.contact()
+        self._log = self._log.bind(learner=terms.learner_id, federation=terms.federation)
+        self._log.info("joined, share %d of %d", terms.partition.index + 1, terms.partition.count)
+        if self._prepared_for is not None and not _same_terms(self._prepared_for, terms):
+            self._log.warning("the federation has changed: joining again with its new settings")
+            if self._runner is not None:
+                self._runner.cancel_all()
+            self._runner = None
+        self._prepared_for = terms
+        self.lease.renew(terms)
+        if message := refusal(self._needs, terms.capabilities, "controller"):
+            raise FatalError(ExitCode.REFUSED, message)
+
+    async def _run_stream(self, runner: TaskRunner, terms: pb.JoinResponse) -> str:
+        """Run one Tasks stream. Returns the reason of a STOP, and raises if the stream breaks."""
+        stream, opened = self._client.tasks(), time.monotonic()
+        answered = asyncio.Event()
+        reader = asyncio.create_task(self._read(stream, runner, answered))
+        writer = asyncio.create_task(self._write(stream, runner, terms, answered))
+        renewal = asyncio.create_task(self._renew(runner))
+        try:
+            await asyncio.wait({reader, writer, renewal}, return_when=asyncio.FIRST_COMPLETED)
+            if not reader.done() and not renewal.done():
+                await asyncio.wait({reader}, timeout=CLOSE_SECONDS)
+            if reader.done():
+                return reader.result()
+            if renewal.done():
+                renewal.result()
+                raise _RenewedError
+            error = writer.exception()
+            if isinstance(error, _BROKEN_STREAM):
+                raise StreamClosedError(f"the controller accepts no messages: {error!r}")
+            writer.result()
+            raise AssertionError("the writer of a Tasks stream never ends on its own")
+        finally:
+            reader.cancel()
+            writer.cancel()
+            renewal.cancel()
+            await asyncio.gather(reader, writer, renewal, return_exceptions=True)
+            stream.close()
+            runner.disconnected()
+            if time.monotonic() - opened > ALIVE_SECONDS:
+                self._backoff.contact()
+
+    async def _read(self, stream: TaskStream, runner: TaskRunner, answered: asyncio.Event) -> str:
+        while True:
+            task = await stream.receive()
+            answered.set()
+            self._backoff.contact()
+            self._served = True
+            for action in (actions := runner.tracker.receive(task)):
+                if isinstance(action, Stop):
+                    return action.reason
+            runner.carry_out(actions)
+
+    async def _write(
+        self, stream: TaskStream, runner: TaskRunner, terms: pb.JoinResponse, answered: asyncio.Event
+    ) -> None:
+        """Send Ready first, then all messages in the outbox, and heartbeats in between."""
+        self._outbox.clear()
+        await stream.send(runner.ready(terms.lease.id))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_SECONDS):
+                await answered.wait()
+        for unacknowledged in runner.repeated():
+            self._outbox.put(unacknowledged)
+        while True:
+            message = await self._outbox.get(max(terms.lease.heartbeat_seconds, 1))
+            await stream.send(message or runner.heartbeat())
+            if message is not None:
+                self._outbox.done()
+
+    async def _renew(self, runner: TaskRunner) -> None:
+        """Return when there is a new certificate. If possible, the connection is replaced between two tasks. Raises
+        FatalError."""
+        await self._client.renewal_due()
+        while True:
+            try:
+                if runner.idle or self._client.renewal_urgent:
+                    return await self._client.renew()
+            except grpc.aio.AioRpcError as error:
+                if error.code() in REFUSALS:
+                    raise
+                self._log.warning("the certificate is not renewed yet: %s", error.details())
+                await asyncio.sleep(RETRY_SECONDS)
+            await asyncio.sleep(RENEWAL_SECONDS)
+
+    async def _recover(self, code: grpc.StatusCode | None, words: str) -> None:
+        """Wait before the next attempt. Raises FatalError if another attempt would not help."""
+        if code in REFUSALS:
+            raise FatalError(ExitCode.REFUSED, f"the controller refused this learner: {words}")
+        if (reason := explain_tls_error(words)) is not None:
+            raise FatalError(ExitCode.REFUSED, f"not connected to {self._client.address}: {reason} ({words})")
+        if code == grpc.StatusCode.UNAUTHENTICATED:
+            if self._served:
+                # The controller was restarted, and responds. This does not apply to one that issues leases which it
+                # then refuses.
+                self._backoff.start_over()
+            self._served = False
+        delay = self._backoff.delay()
+        if code == grpc.StatusCode.UNAUTHENTICATED or self._backoff.unanswered >= MAX_UNANSWERED:
+            self.lease.lost()
+        name = code.name if code is not None else "closed"
+        if delay is None:
+            raise FatalError(
+                ExitCode.UNREACHABLE,
+                f"the controller could not be reached for {self._backoff.silent_seconds:.0f} s ({name}: {words})",
+            )
+        self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, name, words)
+        await asyncio.sleep(delay)
+
+
+def _same_terms(one: pb.JoinResponse, other: pb.JoinResponse) -> bool:
+    """Whether two responses to Join assign the same data and settings to the learner, and expect results in the same
+    form."""
+    return (
+        one.federation_uid == other.federation_uid
+        and (one.partition, one.evaluator) == (other.partition, other.evaluator)
+        and dict(one.parameters) == dict(other.parameters)
+        and (one.codec, one.topk_fraction, one.updates) == (other.codec, other.topk_fraction, other.updates)
+        and (one.control, one.secure_aggregation) == (other.control, other.secure_aggregation)
+        and (one.compression, one.compression_level) == (other.compression, other.compression_level)
+    )

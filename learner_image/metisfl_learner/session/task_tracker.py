@@ -1,0 +1,217 @@
+"""Decides what to do about each task from the controller. Pure, so that it can be tested without a connection.
+
+The learner works on one task at a time, and a new task replaces the current one. It *holds* finished results until they
+are known to be committed, because a restarted controller may request them again. So no training is lost.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.limits import MAX_HELD_TASKS
+from metisfl_learner.tasks.execution import Result
+
+_WORK = frozenset({pb.TASK_KIND_INITIALISE, pb.TASK_KIND_TRAIN, pb.TASK_KIND_EVALUATE})
+
+
+@dataclass(frozen=True)
+class Start:
+    """Start this task."""
+
+    task: pb.Task
+
+
+@dataclass(frozen=True)
+class Continue:
+    """Use the progress or the result of an earlier task for this one."""
+
+    task_id: str
+
+
+@dataclass(frozen=True)
+class Cancel:
+    """Cancel the task in progress."""
+
+    task_id: str
+    reason: str
+
+
+@dataclass(frozen=True)
+class Send:
+    """Upload this result, unless its upload is already in progress."""
+
+    result: Result
+
+
+@dataclass(frozen=True)
+class Accepted:
+    """The controller has accepted this result, even if the receipt for its upload has not arrived."""
+
+    task_id: str
+
+
+@dataclass(frozen=True)
+class Forget:
+    """A result is not needed any more. Cancel its upload."""
+
+    task_id: str
+    reason: str
+
+
+@dataclass(frozen=True)
+class Answer:
+    """Send this message."""
+
+    message: pb.LearnerMessage
+
+
+@dataclass(frozen=True)
+class Log:
+    """Write a message to the log."""
+
+    text: str
+    warning: bool = False
+
+
+@dataclass(frozen=True)
+class Stop:
+    """The federation has ended."""
+
+    reason: str
+
+
+@dataclass(frozen=True)
+class TakeMaskingStep:
+    """Secure aggregation: answer this step."""
+
+    task_id: str
+    step: pb.MaskingStep
+
+
+Action = Start | Continue | Cancel | Send | Accepted | Forget | Answer | Log | Stop | TakeMaskingStep
+
+
+@dataclass
+class TaskTracker:
+    """The task in progress, and the results that the learner holds."""
+
+    running: pb.Task | None = None
+    held: dict[str, Result] = field(default_factory=dict)
+    evaluation: pb.Evaluation | None = None
+    """The latest evaluation. Evaluations are not acknowledged, so it is sent again after a stream was interrupted."""
+
+    def receive(self, task: pb.Task) -> list[Action]:
+        """What to do about a task, in this order."""
+        if task.kind in _WORK:
+            return [*self._accepted(task), *self._forget_committed(task), *self._begin(task)]
+        if task.kind == pb.TASK_KIND_WAIT:
+            return [Log(task.reason or "nothing to do yet")]
+        if task.kind == pb.TASK_KIND_RESEND:
+            return self._resend(task.task_id)
+        if task.kind == pb.TASK_KIND_DISCARD:
+            reason = task.reason or "the controller no longer needs it"
+            return [*self._accepted(task), *self._discard(task.task_id, reason)]
+        if task.kind == pb.TASK_KIND_MASKING:
+            return [TakeMaskingStep(task.task_id, task.masking)]
+        if task.kind == pb.TASK_KIND_STOP:
+            return [Stop(task.reason or "the federation has ended")]
+        return [Log(f"a task of unknown kind {task.kind} was ignored; this learner may be too old", warning=True)]
+
+    def trained(self, result: Result) -> list[Action]:
+        """The running task has a result, which is kept and sent."""
+        self.running = None
+        self.held[result.task_id] = result
+        oldest = list(self.held)[:-MAX_HELD_TASKS]
+        return [*(self._forget(task_id, "too many results are held") for task_id in oldest), Send(result)]
+
+    def evaluated(self, evaluation: pb.Evaluation) -> list[Action]:
+        """A model has been evaluated."""
+        self.evaluation = evaluation
+        return [Answer(pb.LearnerMessage(evaluation=evaluation))]
+
+    def ended(self, task_id: str) -> None:
+        """This task is no longer in progress."""
+        if self.running is not None and self.running.task_id == task_id:
+            self.running = None
+
+    def received(self, task_id: str, receipt: pb.Receipt) -> list[Action]:
+        """The controller's response to an upload. Accepted results are kept until they are committed."""
+        if task_id not in self.held or receipt.outcome in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
+            return []
+        if receipt.outcome == pb.OUTCOME_LATE:
+            return [self._forget(task_id, receipt.message or "the round had closed")]
+        return [
+            self._forget(task_id, "the controller rejected it"),
+            Log(f"the update was rejected: {receipt.message or 'no reason was given'}", warning=True),
+        ]
+
+    def opened(self, task_id: str) -> list[Action]:
+        """The sum that contains this result will become known. The result must not be part of another sum, because the
+        difference of the two would reveal single updates."""
+        return [self._forget(task_id, "its sum is opened")] if task_id in self.held else []
+
+    def ready(self) -> tuple[list[str], str]:
+        """For the message Ready: the results that the learner holds, and the task in progress."""
+        return list(self.held), self.running.task_id if self.running is not None else ""
+
+    def _begin(self, task: pb.Task) -> list[Action]:
+        if self.running is not None and self.running.task_id == task.task_id:
+            return []
+        if task.task_id in self.held:
+            return [Send(self.held[task.task_id])]
+        if (
+            task.kind == pb.TASK_KIND_EVALUATE
+            and self.evaluation is not None
+            and self.evaluation.task_id == task.task_id
+        ):
+            return [Answer(pb.LearnerMessage(evaluation=self.evaluation))]
+        if task.continues in self.held:
+            result = replace(self.held[task.continues], task_id=task.task_id)
+            forget = self._forget(task.continues, "it goes on as another task")
+            self.held[task.task_id] = result
+            return [forget, Continue(task.task_id), Send(result)]
+        if task.continues and self.running is not None and self.running.task_id == task.continues:
+            self.running.task_id = task.task_id
+            return [Continue(task.task_id)]
+        actions = self._cancel("another task replaces it")
+        self.running = task
+        return [*actions, Start(task)]
+
+    def _accepted(self, task: pb.Task) -> list[Action]:
+        """The task contains information about results whose receipts may not have arrived."""
+        return [Accepted(task_id) for task_id in self.held if task_id in (task.counted, *task.uncommitted)]
+
+    def _forget_committed(self, task: pb.Task) -> list[Action]:
+        """Forget results for versions that already exist: they are part of the version or were too late. Results that
+        the controller still expects are kept."""
+        if task.kind == pb.TASK_KIND_INITIALISE:
+            return []
+        made = [task_id for task_id, result in self.held.items() if result.produces <= task.model_version]
+        done = [task_id for task_id in made if task_id not in task.uncommitted]
+        return [self._forget(task_id, f"version {task.model_version} is committed") for task_id in done]
+
+    def _resend(self, task_id: str) -> list[Action]:
+        if task_id in self.held:
+            return [Send(self.held[task_id])]
+        if self.running is not None and self.running.task_id == task_id:
+            return []
+        failure = pb.TaskFailure(task_id=task_id, message="the result of this task is no longer available")
+        return [Answer(pb.LearnerMessage(failure=failure))]
+
+    def _discard(self, task_id: str, reason: str) -> list[Action]:
+        if task_id in self.held:
+            return [self._forget(task_id, reason)]
+        if self.running is not None and self.running.task_id == task_id:
+            return self._cancel(reason)
+        return []
+
+    def _cancel(self, reason: str) -> list[Action]:
+        if self.running is None:
+            return []
+        task_id, self.running = self.running.task_id, None
+        return [Cancel(task_id, reason)]
+
+    def _forget(self, task_id: str, reason: str) -> Forget:
+        del self.held[task_id]
+        return Forget(task_id, reason)

@@ -1,0 +1,323 @@
+"""Executes each kind of task in the learner's thread: calls the user's code, and checks the results.
+
+This module does not use connections.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+
+import numpy as np
+import threadpoolctl
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.capabilities import PARTIAL_MODELS, Need
+from metisfl.wire.codecs import CodecError
+from metisfl.wire.layout import Buffer, Layout, LayoutError
+from metisfl.wire.tensor_files import mapped
+from metisfl.wire.transport import LOSSLESS, Transport
+from metisfl.wire.unsent import ALL_SENT, FrozenSection, UnsentTensors
+from metisfl_learner.array_stores import FileStore, MemoryStore
+from metisfl_learner.learner import (
+    Evaluation,
+    Learner,
+    LearnerContext,
+    ParameterError,
+    Progress,
+    TaskCancelled,
+    TrainingResult,
+    TrainingTask,
+    Weights,
+)
+from metisfl_learner.tasks.local_baseline import LocalBaseline
+from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
+from metisfl_learner.user_code import checks, frozen
+from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
+from metisfl_learner.user_code.loading import EntrypointError, construct, explain
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class PreparedLearner:
+    """A learner that is ready for tasks."""
+
+    learner: Learner
+    description: Description
+    encoder_for: Callable[[Layout], UpdateEncoder]
+    cancel_seconds: float
+    """Minimum time that its code may continue with a cancelled task."""
+    create_baseline: Callable[[PreparedLearner], LocalBaseline]
+    state_dir: Path | None = None
+    without_ties: bool = False
+    """Whether this federation sends tied tensors only once."""
+    untrained: Weights | None = None
+    """With secure aggregation: the initial weights. They are sent in the clear, and after training most learners'
+    `initial_weights` returns the trained ones."""
+
+    @cached_property
+    def layout(self) -> Layout:
+        """The tensors that this federation sends in every round."""
+        return self.description.unsent.agreed(self.description.layout, without_ties=self.without_ties)[0]
+
+    @cached_property
+    def encoder(self) -> UpdateEncoder:
+        return self.encoder_for(self.layout)
+
+    @cached_property
+    def baseline(self) -> LocalBaseline:
+        """Trained and evaluated in addition to the learner, in tasks with `local_baseline`."""
+        return self.create_baseline(self)
+
+    @cached_property
+    def _second_names(self) -> Mapping[str, str]:
+        """From names that are not sent to the names of the same tensors that are."""
+        ties = self.description.unsent.tied_to(tensor.name for tensor in self.layout.tensors)
+        return ties if self.without_ties else {}
+
+    @property
+    def needs(self) -> Sequence[Need]:
+        """Capabilities that a controller needs for this model."""
+        if self.description.unsent.frozen is None:
+            return ()
+        otherwise = "let the learner send all tensors"
+        return (Need(PARTIAL_MODELS, "this learner's model has tensors that are not sent in each round", otherwise),)
+
+    def pack(self, source: str, weights: Weights) -> Buffer:
+        """The weights that the method `source` returned, as a flat buffer. Raises LearnerError."""
+        if isinstance(weights, Mapping):
+            weights = frozen.without(self._second_names, weights)
+        return checks.pack(self.layout, source, weights)
+
+    def weights(self, model: Buffer) -> Weights:
+        """A flat buffer as read-only arrays for the learner's code."""
+        views: dict[str, Any] = self.layout.views(model)
+        for view in views.values():
+            view.flags.writeable = False
+        return views | {name: views[same_as] for name, same_as in self._second_names.items()}
+
+    threads: int = 1
+    """Number of threads for numerical libraries."""
+
+    def method(self, name: str) -> str:
+        """The name of a method in messages, such as "mine:Mine.train()"."""
+        kind = type(self.learner)
+        return f"{kind.__module__}:{kind.__qualname__}.{name}()"
+
+
+@dataclass(frozen=True)
+class ReceivedModel:
+    """A downloaded version, decoded: a flat buffer with the layout, and the control section if there is one."""
+
+    model: Buffer
+    control: Buffer | None = None
+
+    @property
+    def variate(self) -> Buffer:
+        """The control section, in a federation that uses control variates."""
+        assert self.control is not None
+        return self.control
+
+
+@dataclass(frozen=True)
+class Result:
+    """The result of an INITIALISE or TRAIN task. Its content never changes, however often it is sent."""
+
+    task_id: str
+    base_version: int
+    produces: int
+    """The model version that this result becomes a part of. Once that exists, the result is no longer needed."""
+
+    content: Content
+    report: pb.TrainingReport
+    frozen: Content | None = None
+    """For an initial model: the tensors that never change."""
+    unsent: UnsentTensors = ALL_SENT
+    """For an initial model."""
+    trained_from: tuple[str | float, ...] = ()
+    """With identity keys: the model and the settings of the training, which learners confirm to each other."""
+
+
+def prepare(
+    entrypoint: str,
+    learner_class: type[Learner],
+    context: LearnerContext,
+    transport: Transport = LOSSLESS,
+    federation_uid: str = "",
+) -> PreparedLearner:
+    """Create a learner and its description. Raises EntrypointError."""
+    learner = construct(entrypoint, learner_class, context)
+    try:
+        # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
+        # in the learner's thread.
+        threadpoolctl.threadpool_limits(limits=context.threads)
+        weights = _call("initial_weights()", learner.initial_weights)
+        description = checks.describe(learner, weights, context.evaluator)
+        untrained = checks.copy_of("initial_weights()", weights) if transport.masked and not context.evaluator else None
+        _call("a first try with a few examples", learner.check_one_batch)
+        prepared = PreparedLearner(
+            learner,
+            description,
+            lambda layout: UpdateEncoder(transport, layout, _stores(context, federation_uid, layout)),
+            context.cancel_seconds,
+            lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
+            context.state_dir,
+            untrained=untrained,
+            threads=context.threads,
+        )
+        _ = prepared.encoder  # raises now what it cannot encode
+        return prepared
+    except (LearnerError, ParameterError, CodecError, LayoutError) as error:
+        raise EntrypointError(f"entrypoint {entrypoint}: {error}") from error
+
+
+def _stores(context: LearnerContext, federation_uid: str, layout: Layout) -> Stores:
+    folder, owner = context.state_dir, f"{federation_uid}/{context.learner_id}/{layout.digest}"
+    if folder is None:
+        return Stores()
+    return Stores(
+        residual=FileStore(folder, "residual", np.float32, owner, context.logger),
+        control=FileStore(folder, "variate", np.uint8, owner, context.logger),
+    )
+
+
+def _baseline(
+    prepared: PreparedLearner, entrypoint: str, learner_class: type[Learner], context: LearnerContext
+) -> LocalBaseline:
+    folder = None if context.state_dir is None else context.state_dir / "local-baseline"
+    owner = f"{context.federation_uid}/{context.learner_id}/{prepared.layout.digest}"
+
+    def create() -> Learner:
+        learner = construct(entrypoint, learner_class, replace(context, state_dir=folder))
+        if prepared.description.unsent.frozen is not None:
+            learner.load_frozen_weights(prepared.learner.frozen_weights())
+        return learner
+
+    return LocalBaseline(
+        create,
+        prepared.pack,
+        prepared.weights,
+        MemoryStore() if folder is None else FileStore(folder, "model", np.uint8, owner, context.logger),
+        context.logger,
+    )
+
+
+def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
+    """The learner's own initial weights, as version 0. Raises LearnerError."""
+    weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
+    model = prepared.pack("initial_weights()", weights)
+    _, unsent = prepared.description.unsent.agreed(prepared.description.layout, without_ties=prepared.without_ties)
+    frozen_content = None
+    if unsent.frozen is not None:
+        # Described again, because the frozen tensors may have been replaced by those of another federation.
+        arrays = _call("frozen_weights()", lambda: checks.frozen_arrays(prepared.learner))
+        unsent = replace(unsent, frozen=frozen.describe(arrays))
+        file = frozen.file_of(arrays, prepared.state_dir)
+        frozen_content = Content.of(pb.UPLOAD_KIND_FROZEN, FrozenSection(file.size), file)
+    return Result(
+        task.task_id,
+        task.model_version,
+        0,
+        prepared.encoder.whole(model),
+        pb.TrainingReport(),
+        frozen=frozen_content,
+        unsent=unsent,
+    )
+
+
+def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
+    """Give the learner the federation's frozen tensors. Raises LearnerError."""
+    weights = mapped(file)
+    ties = prepared.description.unsent.tied_to(weights)
+    weights |= {name: weights[same_as] for name, same_as in ties.items()}
+    _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(weights))
+
+
+def evaluate(
+    prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None = None
+) -> pb.Evaluation:
+    """Metrics of a downloaded model. `progress`: of the training that follows. Raises LearnerError, and TaskCancelled
+    when `progress` was cancelled."""
+    if prepared.description.test_examples == 0:
+        return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
+    learner, weights = prepared.learner, prepared.weights(model)
+    if progress is None:
+        outcome = _call("evaluate()", lambda: learner.evaluate(weights))
+    else:
+        training = _training(prepared, task, progress)
+        outcome = _call("evaluate()", lambda: learner.evaluate_before_training(weights, training))
+    checks.require_type("evaluate()", outcome, Evaluation)
+    evaluation = checks.evaluation(outcome, task.task_id, task.model_version)
+    if task.local_baseline:
+        evaluation.local_baseline.extend(checks.metrics("evaluate()", prepared.baseline.evaluate())[0])
+    return evaluation
+
+
+def train(
+    prepared: PreparedLearner,
+    task: pb.Task,
+    received: ReceivedModel,
+    progress: Progress,
+    clock: Callable[[], float] = time.monotonic,
+) -> Result:
+    """Train a downloaded model. Raises LearnerError, or TaskCancelled if `progress` was cancelled.
+
+    The time in the report only includes `Learner.train`, because protocols use it as the time per batch.
+    """
+    control, model = prepared.encoder.control, received.model
+    training = _training(prepared, task, progress)
+    if control is not None:
+        training = replace(training, correction=control.correction(received.variate))
+    started = clock()
+    outcome = _call("train()", lambda: prepared.learner.train(prepared.weights(model), training))
+    checks.require_type("train()", outcome, TrainingResult)
+    report = checks.training_report(outcome, training, clock() - started)
+    trained = prepared.pack("train()", outcome.weights)
+    del outcome  # so that its weights need not lie beside the encoded ones
+    change = None
+    if control is not None:
+        change = control.change(
+            task.task_id,
+            trained,
+            model,
+            received.variate,
+            version=task.model_version,
+            steps=report.batches,
+            rate=task.training.learning_rate,
+        )
+    content = prepared.encoder.trained(task.task_id, trained, model, change)
+    return Result(task.task_id, task.model_version, task.model_version + 1, content, report)
+
+
+def train_baseline(prepared: PreparedLearner, task: pb.Task, received: ReceivedModel, progress: Progress) -> None:
+    """The same training for the model that only uses this learner's data. Raises TaskCancelled."""
+    prepared.baseline.train(received.model, task.model_version, _training(prepared, task, progress))
+
+
+def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> TrainingTask:
+    asked = task.training
+    batches_an_epoch = -(-prepared.description.train_examples // asked.batch_size)
+    return TrainingTask(
+        round=task.round,
+        epochs=-(-asked.steps // batches_an_epoch) if asked.steps else asked.epochs,
+        batch_size=asked.batch_size,
+        learning_rate=asked.learning_rate,
+        seed=asked.seed,
+        steps=asked.steps or None,
+        proximal_mu=asked.proximal_mu,
+        progress=progress,
+    )
+
+
+def _call(source: str, call: Callable[[], T]) -> T:
+    try:
+        return call()
+    except (TaskCancelled, LearnerError):
+        raise
+    except BaseException as error:
+        raise RaisedError(f"{source} raised {explain(error)}") from error

@@ -1,0 +1,78 @@
+"""A model that is trained on this learner's data only, to compare it with the federation's model
+(`spec.evaluation.localBaseline`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TypeAlias
+
+from metisfl.logs import ContextLogger
+from metisfl.wire.layout import Buffer
+from metisfl_learner.array_stores import ArrayStore
+from metisfl_learner.learner import Evaluation, Learner, TaskCancelled, TrainingTask, Weights
+from metisfl_learner.user_code import checks
+from metisfl_learner.user_code.loading import explain
+
+Pack: TypeAlias = Callable[[str, Weights], Buffer]
+"""Converts the weights that a method with this name returned to a flat buffer. Raises LearnerError."""
+
+Unpack: TypeAlias = Callable[[Buffer], Weights]
+
+
+class LocalBaseline:
+    """It is trained in every round in which the learner trains, for the same number of epochs or steps.
+
+    It uses a second instance of the learner's class, because an instance may keep state between tasks. Exceptions of
+    that instance are logged. They affect the comparison in this round, but not the update.
+    """
+
+    def __init__(
+        self, create: Callable[[], Learner], pack: Pack, unpack: Unpack, store: ArrayStore, log: ContextLogger
+    ) -> None:
+        self._create = create
+        self._pack = pack
+        self._unpack = unpack
+        self._store = store
+        self._log = log
+        self._learner: Learner | None = None
+        self._model: Buffer | None = None
+
+    def train(self, received: Buffer, version: int, task: TrainingTask) -> None:
+        """Train for one round. Training starts from `received` if that is version 0, and for learners that join later
+        from the initial weights of their class. Raises TaskCancelled."""
+        try:
+            learner = self._instance()
+            model = self._current()
+            if model is None:
+                model = received if version == 0 else self._pack("initial_weights()", learner.initial_weights())
+            alone = replace(task, proximal_mu=0.0, correction=None)
+            self._model = self._pack("train()", learner.train(self._unpack(model), alone).weights)
+            self._store.save(self._model)
+        except TaskCancelled:
+            raise
+        except BaseException as error:  # noqa: BLE001 - users' code may raise anything
+            self._log.warning("the local baseline was not trained in round %d: %s", task.round, explain(error))
+
+    def evaluate(self) -> Mapping[str, float]:
+        """Its metrics on the learner's held-out examples; empty before it has been trained."""
+        model = self._current()
+        if model is None:
+            return {}
+        try:
+            result = self._instance().evaluate(self._unpack(model))
+            checks.require_type("evaluate()", result, Evaluation)
+            return result.metrics
+        except BaseException as error:  # noqa: BLE001 - users' code may raise anything
+            self._log.warning("the local baseline was not evaluated: %s", explain(error))
+            return {}
+
+    def _instance(self) -> Learner:
+        if self._learner is None:
+            self._learner = self._create()
+        return self._learner
+
+    def _current(self) -> Buffer | None:
+        if self._model is None:
+            self._model = self._store.load(None)
+        return self._model

@@ -1,0 +1,1 @@
+"""Turning a trained model into an update, and the state that this keeps between rounds."""

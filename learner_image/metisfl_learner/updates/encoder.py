@@ -1,0 +1,123 @@
+"""Encodes trained models for uploads: the whole model, or the changes made by training, with the codec of the
+federation."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Protocol
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.wire import frames
+from metisfl.wire.codecs import Codec, Encoding
+from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.sections import Sections
+from metisfl.wire.transport import Transport
+from metisfl_learner.array_stores import ArrayStore, MemoryStore
+from metisfl_learner.updates.control_variates import ControlVariate
+from metisfl_learner.updates.error_feedback import ErrorFeedback
+from metisfl_learner.user_code.checks import DivergedError
+
+_RANGES = {
+    Codec.FLOAT32: "its range is that of the tensor's dtype",
+    Codec.FLOAT16: "Float16 holds values up to 65504; use codec BFloat16, or a smaller training.learningRate",
+    Codec.BFLOAT16: "BFloat16 holds values up to 3.39e38",
+    Codec.INT8: "Int8 holds values up to 3.4e38",
+    Codec.TOPK: "TopK holds values up to 3.4e38",
+}
+
+
+class Announced(Protocol):
+    """The description of sections in a header."""
+
+    @property
+    def sizes(self) -> Sequence[int]: ...
+
+    def announce(self) -> Sequence[model_pb2.Section]: ...
+
+
+@dataclass(frozen=True)
+class Content:
+    """Encoded sections with their checksums, which can be sent repeatedly."""
+
+    kind: pb.UploadKind.ValueType
+    sections: Announced
+    buffers: tuple[Buffer, ...]
+    checksums: tuple[int, ...]
+
+    @classmethod
+    def of(cls, kind: pb.UploadKind.ValueType, sections: Announced, *buffers: Buffer) -> Content:
+        return cls(kind, sections, buffers, tuple(frames.section_checksum(buffer.data) for buffer in buffers))
+
+
+@dataclass(frozen=True)
+class Stores:
+    """Data that a learner keeps between uploads: the residual of TopK, float32, and its control variate, as bytes."""
+
+    residual: ArrayStore = field(default_factory=MemoryStore)
+    control: ArrayStore = field(default_factory=MemoryStore)
+
+
+class UpdateEncoder:
+    """Encodes one learner's results."""
+
+    def __init__(self, transport: Transport, layout: Layout, stores: Stores) -> None:
+        """Raises CodecError if the codec does not support this model, and LayoutError if the model cannot have control
+        variates, or cannot be masked."""
+        self.transport = transport
+        self.downloads = transport.download_sections(layout)
+        self.uploads = transport.upload_sections(layout)
+        """The sections of a training result when it is sent."""
+        # Masks are put on when the keys for them have been exchanged (`masking`).
+        self._uploads = replace(transport, masked=False).upload_sections(layout)
+        self._whole = Sections.of(Encoding(layout, Codec.FLOAT32))
+        self._feedback = ErrorFeedback(stores.residual) if transport.codec is Codec.TOPK else None
+        control = self._uploads.control
+        self.control = None if control is None else ControlVariate(control, layout, stores.control)
+        self._upload_states = [state for state in (self._feedback, self.control) if state is not None]
+
+    def whole(self, model: Buffer) -> Content:
+        """A whole model, without loss."""
+        return Content.of(pb.UPLOAD_KIND_MODEL, self._whole, model)
+
+    def trained(self, task_id: str, model: Buffer, base: Buffer, change: Buffer | None = None) -> Content:
+        """The result of training from `base` to `model`, with the `change` of the control variate if there is one.
+        Raises DivergedError if the codec cannot represent the changes.
+
+        With secure aggregation, the update overwrites `model`, and is only for `masking` to read.
+        """
+        further = () if change is None else (change,)
+        encoding = self._uploads.model
+        if not encoding.updates:
+            return Content.of(pb.UPLOAD_KIND_MODEL, self._uploads, model, *further)
+        if self.transport.masked:
+            # These bytes are never sent, so they need no checksum. Quantisation finds values that are not finite.
+            return Content(pb.UPLOAD_KIND_UPDATE, self._uploads, (encoding.encode(model, into=model, base=base),), ())
+        if self._feedback is not None:
+            content = self._feedback.encode(task_id, encoding, model, base)
+        else:
+            content = encoding.encode(model, base=base)
+        flaw = encoding.flaw(content)
+        if flaw is not None:
+            self.forget(task_id)
+            raise DivergedError(
+                f"train() changed the model by more than codec {encoding.codec} can hold: {flaw} once encoded; "
+                f"{_RANGES[encoding.codec]}"
+            )
+        return Content.of(pb.UPLOAD_KIND_UPDATE, self._uploads, content, *further)
+
+    @property
+    def stateful(self) -> bool:
+        """Whether `accepted` has an effect."""
+        return bool(self._upload_states)
+
+    def accepted(self, task_id: str) -> None:
+        """The controller has accepted this task's upload. May block while writing to disk."""
+        for state in self._upload_states:
+            state.accepted(task_id)
+
+    def forget(self, task_id: str) -> None:
+        """This task's upload will not count."""
+        for state in self._upload_states:
+            state.forget(task_id)

@@ -1,0 +1,183 @@
+"""Checks the values that the learner's code returns before they are sent."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
+from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
+from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl_learner.exits import ReportedError
+from metisfl_learner.learner import Evaluation, Learner, TrainingResult, TrainingTask, Weights
+from metisfl_learner.user_code import frozen
+
+_METRIC_NAME = re.compile(METRIC_NAME)
+
+
+class LearnerError(ReportedError):
+    """The learner's code returned a value that can never be used. The message says what and where."""
+
+
+class RaisedError(LearnerError):
+    """The learner's code raised an exception, which may not happen in another task."""
+
+
+class DivergedError(LearnerError):
+    """Training resulted in unusable values, which only concerns this task."""
+
+
+@dataclass(frozen=True)
+class Description:
+    """The description of a learner in its message Ready."""
+
+    layout: Layout
+    """The tensors that are sent in every round, with both names of tied tensors."""
+    train_examples: int
+    test_examples: int
+    unsent: UnsentTensors = ALL_SENT
+
+
+def describe(learner: Learner, weights: Weights, evaluator: bool = False) -> Description:
+    """The layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
+    held-out data, and other learners need training data. Raises LearnerError."""
+    name = type(learner).__name__
+    try:
+        layout = Layout.of(_arrays("initial_weights()", weights), learner.not_trainable)
+    except LayoutError as error:
+        raise LearnerError(f"{name}.initial_weights(): {error}") from error
+    pack(layout, "initial_weights()", weights)
+    return Description(
+        layout,
+        train_examples=0 if evaluator else _size(learner, "train_examples", 1),
+        test_examples=_size(learner, "test_examples", 1 if evaluator else 0),
+        unsent=_unsent(learner, layout),
+    )
+
+
+def copy_of(source: str, weights: Weights) -> Weights:
+    """Arrays that share no memory with the learner's model. Raises LearnerError."""
+    return {name: array.copy() for name, array in _arrays(source, weights).items()}
+
+
+def frozen_arrays(learner: Learner) -> dict[str, np.ndarray[Any, Any]]:
+    """The tensors that never change. Tied tensors are only included once. Raises LearnerError."""
+    return frozen.without(learner.ties, _arrays("frozen_weights()", learner.frozen_weights()))
+
+
+def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
+    try:
+        unsent = UnsentTensors(frozen.describe(frozen_arrays(learner)), dict(learner.ties))
+        unsent.whole(unsent.agreed(layout, without_ties=True)[0])
+    except LayoutError as error:
+        raise LearnerError(f"{type(learner).__name__}: {error}") from error
+    return unsent
+
+
+def pack(layout: Layout, source: str, weights: Weights) -> Buffer:
+    """Weights as a flat buffer with this layout. Raises LearnerError if they do not match it or are not finite."""
+    arrays = _arrays(source, weights)
+    try:
+        buffer = layout.pack(arrays)
+    except LayoutError as error:
+        raise LearnerError(f"{source} returned other weights than the model has: {error}") from error
+    for name, array in arrays.items():
+        if is_float(array.dtype):
+            bad = array.size - int(np.count_nonzero(np.isfinite(array)))
+            if bad:
+                raise DivergedError(
+                    f"{source} returned nan or infinity in {bad} of {array.size} values of tensor '{name}'; usual "
+                    "causes are a training.learningRate that is too large, and examples with missing or infinite values"
+                )
+    return buffer
+
+
+def training_report(result: TrainingResult, task: TrainingTask, seconds: float) -> pb.TrainingReport:
+    """A training result without its weights. Raises LearnerError."""
+    examples = _count("train()", "examples", result.examples, minimum=1)
+    batches = task.batch_count(examples) if result.batches is None else result.batches
+    values, undefined = metrics("train()", result.metrics)
+    return pb.TrainingReport(
+        examples=examples,
+        batches=_count("train()", "batches", batches, minimum=1),
+        epochs=task.passes(examples) if result.epochs is None else result.epochs,
+        seconds=seconds,
+        metrics=values,
+        undefined_metrics=undefined,
+    )
+
+
+def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
+    """The message for an evaluation. Raises LearnerError."""
+    values, undefined = metrics("evaluate()", result.metrics)
+    return pb.Evaluation(
+        task_id=task_id,
+        model_version=version,
+        examples=_count("evaluate()", "examples", result.examples, minimum=1),
+        metrics=values,
+        undefined_metrics=undefined,
+    )
+
+
+def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Metric], list[str]]:
+    """Validated metrics, and the names of those that are not finite. Some metrics are not defined for some data, such
+    as the AUC if all examples have the same class. Raises LearnerError."""
+    if not isinstance(values, Mapping):
+        raise LearnerError(f"{source} returned metrics of type {type(values).__name__}; expected names to numbers")
+    if len(values) > MAX_METRICS:
+        raise LearnerError(f"{source} returned {len(values)} metrics; at most {MAX_METRICS} are allowed")
+    found = [_metric(source, name, value) for name, value in values.items()]
+    finite = [metric for metric in found if math.isfinite(metric.value)]
+    return finite, [metric.name for metric in found if not math.isfinite(metric.value)]
+
+
+def require_type(source: str, value: object, expected: type) -> None:
+    """Raise LearnerError if a user's method returned another type."""
+    if not isinstance(value, expected):
+        raise LearnerError(f"{source} returned {type(value).__name__}; it must return {expected.__name__}")
+
+
+def _metric(source: str, name: str, value: float) -> model_pb2.Metric:
+    if not isinstance(name, str) or len(name) > MAX_METRIC_NAME or not _METRIC_NAME.fullmatch(name):
+        raise LearnerError(
+            f"{source} named a metric {name!r}; a name is letters, digits and _, at most {MAX_METRIC_NAME} of them"
+        )
+    try:
+        number = float(value)
+    except Exception:  # noqa: BLE001 - the value may be of any library
+        raise LearnerError(f"{source} returned metric '{name}' as {type(value).__name__}; expected a number") from None
+    return model_pb2.Metric(name=name, value=number)
+
+
+def _arrays(source: str, weights: Weights) -> dict[str, np.ndarray[Any, Any]]:
+    if not isinstance(weights, Mapping):
+        raise LearnerError(f"{source} returned weights of type {type(weights).__name__}; expected names to arrays")
+    return {str(name): _array(source, str(name), array) for name, array in weights.items()}
+
+
+def _array(source: str, name: str, value: Any) -> np.ndarray[Any, Any]:
+    try:
+        return np.asarray(value)
+    except Exception as error:
+        kind = f"{type(value).__module__}.{type(value).__qualname__}"
+        raise LearnerError(f"{source} returned tensor '{name}' as {kind}, which is not an array: {error}") from error
+
+
+def _size(learner: Learner, name: str, minimum: int) -> int:
+    value = getattr(learner, name, None)
+    if value is None:
+        raise LearnerError(f"{type(learner).__name__} does not set {name}; its constructor must")
+    return _count(type(learner).__name__, name, value, minimum)
+
+
+def _count(source: str, name: str, value: Any, minimum: int) -> int:
+    if isinstance(value, bool) or not isinstance(value, int | np.integer) or value < minimum:
+        raise LearnerError(f"{source}: {name} is {value!r}; it must be a whole number of at least {minimum}")
+    return int(value)

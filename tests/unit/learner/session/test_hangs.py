@@ -1,0 +1,99 @@
+"""What is told of code that is slow or stands still, and how long it is given."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import threading
+import time
+from typing import Any
+
+import pytest
+
+from metisfl import logs
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.connection.lease import Lease
+from metisfl_learner.exits import FatalError
+from metisfl_learner.session import hangs
+from metisfl_learner.session.hangs import HangWatch, log_when_slow
+from metisfl_learner.user_code.worker import Call, Worker
+
+STANDSTILL = """
+import asyncio, ctypes
+from metisfl_learner.session import hangs
+
+async def main():
+    hangs.SLOW_SECONDS = 0.2
+    dumping = asyncio.create_task(hangs.dump_stacks_when_blocked())
+    await asyncio.sleep(0.1)
+    hold_the_lock()
+
+def hold_the_lock():
+    ctypes.PyDLL(None).usleep(1_000_000)
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture
+def watch() -> HangWatch:
+    lease = Lease()
+    lease.renew(pb.JoinResponse(lease=pb.Lease(seconds=0)))
+    return HangWatch(Worker(), lease, logs.logger("test"))
+
+
+async def test_code_has_as_long_again_as_it_had_already_taken(
+    watch: HangWatch, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """So honest code that cannot notice a cancellation comes to its end."""
+    watch.patience_seconds = 10.0
+    began = time.monotonic() - 5000.0
+    call = Call("mine:Mine.train()", lambda: None, began_at=began, abandoned_at=began + 4000.0)
+    watch._worker.abandoned.put_nowait(call)
+    watching = asyncio.create_task(watch.run())
+    async with asyncio.timeout(10):
+        while not watch.unresponsive:  # noqa: ASYNC110 - it tells nobody
+            await asyncio.sleep(0)
+    assert "cancelled 1000 s ago" in caplog.text
+    assert "after 4000 s the learner ends" in caplog.text
+    # It returns at the last moment, and the watch looks once more before it gives up.
+    looked = iter([began + 7999.0, began + 8001.0])
+    monkeypatch.setattr(time, "monotonic", lambda: next(looked, began + 8001.0))
+    call.result.set_result(None)
+    assert not watch.unresponsive
+    await asyncio.sleep(2 * hangs.POLL_SECONDS)
+    assert not watching.done()
+    watching.cancel()
+
+
+async def test_code_that_has_not_returned_by_then_hangs(watch: HangWatch) -> None:
+    began = time.monotonic() - 5000.0
+    call = Call("mine:Mine.train()", lambda: None, began_at=began, abandoned_at=began + 2000.0)
+    watch._worker.abandoned.put_nowait(call)
+    with pytest.raises(FatalError, match=r"mine:Mine.train\(\) hangs .*: it began 5000 s ago"):
+        await asyncio.wait_for(watch.run(), 10)
+
+
+async def test_a_slow_constructor_is_told_with_the_place_where_it_is(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(hangs, "SLOW_SECONDS", 0.05)
+    worker, go_on = Worker(), threading.Event()
+
+    def load_a_large_file() -> Any:
+        return go_on.wait(10)
+
+    with log_when_slow(worker, "setting the learner up", logs.logger("test")):
+        loading = asyncio.create_task(worker.run(load_a_large_file))
+        async with asyncio.timeout(10):
+            while "in load_a_large_file" not in caplog.text:  # noqa: ASYNC110 - a log tells nobody
+                await asyncio.sleep(0.01)
+        assert "setting the learner up takes longer than 0 s" in caplog.text
+        go_on.set()
+        assert await loading
+
+
+def test_code_that_lets_nothing_else_run_is_told_all_the_same() -> None:
+    done = subprocess.run([sys.executable, "-c", STANDSTILL], capture_output=True, text=True, check=True, timeout=60)
+    assert "in hold_the_lock" in done.stderr

@@ -1,0 +1,54 @@
+"""Where `metisfl run` finds the model that a federation begins with."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from metisfl.local.folder.marker import RunIdentity
+from metisfl.local.inputs.initial_model import with_initial_model
+from metisfl.spec import SpecError, parse_federation
+
+
+def located(folder: Path, **initial: Any) -> str | None:
+    document = {
+        "apiVersion": "metisfl.dev/v1alpha1",
+        "kind": "Federation",
+        "metadata": {"name": "later"},
+        "spec": {"learner": {"entrypoint": "a:B"}, "learnerGroups": [{"name": "a"}], "initialModel": initial},
+    }
+    found = with_initial_model(parse_federation(document), folder, folder / "runs").spec.initial_model
+    assert found.from_ == ("File" if initial else "FirstLearner")
+    return found.file
+
+
+def finished(folder: Path, federation: str, time: int) -> Path:
+    """A run that left its model at `time`."""
+    folder.mkdir(parents=True)
+    RunIdentity(federation, "uid").mark(folder)
+    model = folder / "model.safetensors"
+    model.touch()
+    os.utime(model, (time, time))
+    return model
+
+
+def test_files_are_beside_the_federation_file(tmp_path: Path) -> None:
+    (tmp_path / "base.safetensors").touch()
+    assert located(tmp_path, **{"from": "File", "file": "base.safetensors"}) == str(tmp_path / "base.safetensors")
+    assert located(tmp_path) is None
+    with pytest.raises(SpecError, match=r"spec.initialModel.file: there is no file .*/bsae.safetensors"):
+        located(tmp_path, **{"from": "File", "file": "bsae.safetensors"})
+
+
+def test_the_newest_run_of_an_earlier_federation(tmp_path: Path) -> None:
+    runs = tmp_path / "runs"
+    finished(runs / "digits-20260101-120000", "digits", 100)
+    newest = finished(runs / "digits-20260101-110000", "digits", 200)
+    finished(runs / "digits-2-20260101-130000", "digits-2", 300)
+    (runs / "digits-20260102-110000").mkdir()  # it has no model yet
+    assert located(tmp_path, **{"from": "Federation", "federation": "digits"}) == str(newest)
+    with pytest.raises(SpecError, match=r"runs has no finished run of federation 'letters'"):
+        located(tmp_path, **{"from": "Federation", "federation": "letters"})

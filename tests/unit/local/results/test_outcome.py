@@ -1,0 +1,48 @@
+"""What a run tells at its end."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from metisfl.local.folder.run_folder import RunFolder
+from metisfl.local.results.outcome import Outcome, result_lines
+
+
+def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:
+    outcome = Outcome(
+        complete=True,
+        final=True,
+        reason="MaxRoundsReached",
+        message="",
+        rounds=3,
+        seconds=1.0,
+        metrics={"accuracy": 0.5},
+        evaluator_metrics={"accuracy": 0.75},
+        metric_versions={"accuracy": 3, "evaluators' accuracy": 2},
+    )
+    lines = result_lines(outcome, RunFolder(tmp_path), "")
+    assert lines[1:3] == ["  accuracy             0.5 (version 3)", "  evaluators' accuracy 0.75 (version 2)"]
+
+
+@pytest.mark.parametrize(
+    ("final", "interrupted", "last"),
+    [
+        (False, True, "continue with: metisfl run f.yaml --resume"),
+        (False, False, "after fixing this, continue with: metisfl run f.yaml --resume"),
+        (True, False, None),
+    ],
+)
+def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted: bool, last: str | None) -> None:
+    outcome = Outcome(
+        complete=False,
+        final=final,
+        reason="ProcessFailed",
+        message="silo-0 ended",
+        rounds=3,
+        seconds=1.0,
+        interrupted=interrupted,
+    )
+    lines = result_lines(outcome, RunFolder(tmp_path), "metisfl run f.yaml --resume")
+    assert [line for line in lines if "continue with" in line] == ([last] if last else [])
