@@ -71,9 +71,9 @@ def _draw(results: Results, panels: Sequence[tuple[str, list[Size]]], what: str,
 def _bars(axis: Any, series: Series, number: int, count: int, sizes: Sequence[Size], colour: str) -> None:
     width = _WIDTH / count
     shift = (number - (count - 1) / 2) * width
-    measured = [(place, result) for place, size in enumerate(sizes) if (result := series.at(size))]
+    measured = [(position, result) for position, size in enumerate(sizes) if (result := series.at(size))]
     bars = axis.bar(
-        [place + shift for place, _ in measured],
+        [position + shift for position, _ in measured],
         [result["seconds_median"] for _, result in measured],
         width * 0.94,
         color=colour,

@@ -37,7 +37,7 @@ from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import MeanOptions
 from metisfl_controller.cpus import available_cpus
-from metisfl_controller.transfers.staging import Place, StagingPool
+from metisfl_controller.transfers.staging import Slot, StagingPool
 
 SEED = 20231101
 _PIECE = 1 << 20
@@ -152,19 +152,19 @@ async def _as_they_arrive(
 
     async def upload(pool: StagingPool, model: Buffer, weight: float) -> None:
         received, sound = 0, True
-        place: Place = pool.request(lambda: received)
-        await place.admitted
+        slot: Slot = pool.request(lambda: received)
+        await slot.admitted
         for start in range(0, model.nbytes, CHUNK_BYTES):
             data = model.data[start : start + CHUNK_BYTES]
             stop = start + len(data)
-            writing = place.write(start, data)
+            writing = slot.write(start, data)
             if writing is not None:
                 await writing
-            sound = sound and writing is None and not search.finds(place.buffer, start, stop)
+            sound = sound and writing is None and not search.finds(slot.buffer, start, stop)
             received = stop
-        assert sound or await engine.flaw(encoding, place.buffer) is None
-        await engine.fold(Staged(place.buffer, weight))
-        place.leave()
+        assert sound or await engine.flaw(encoding, slot.buffer) is None
+        await engine.fold(Staged(slot.buffer, weight))
+        slot.leave()
 
     seconds, reads = [], []
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name, ThreadPoolExecutor(1) as executor:

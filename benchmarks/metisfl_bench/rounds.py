@@ -92,10 +92,10 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
 
 
 def _clear_text(bench: RoundBench, directory: Path, tell: Progress) -> dict[str, float]:
-    place = directory / "clear"
-    place.mkdir()
+    folder = directory / "clear"
+    folder.mkdir()
     tell("measuring without TLS")
-    timed = cycles(_rounds(replace(bench, tls=False, shared_connection=False), place, tell).documents)[1:]
+    timed = cycles(_rounds(replace(bench, tls=False, shared_connection=False), folder, tell).documents)[1:]
     return {"clear_text_seconds_median": statistics.median(timed), "clear_text_seconds_min": min(timed)}
 
 
@@ -127,10 +127,10 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
     )
     tls_dir = str(certificates.learners(GROUP)) if certificates else None
     with contextlib.ExitStack() as stack:
-        place = stack.enter_context(network(bench.shaped))
+        link = stack.enter_context(network(bench.shaped))
         cgroup = stack.enter_context(memory_cgroup(bench.memory_limit))
         tell("starting the controller")
-        running = stack.enter_context(controller(setup, directory, host=place.host, prefix=place.prefix, cgroup=cgroup))
+        running = stack.enter_context(controller(setup, directory, host=link.host, prefix=link.prefix, cgroup=cgroup))
         tell("starting the load")
         loads = [
             stack.enter_context(process(["-m", "metisfl_bench.load", load.to_json()], directory))

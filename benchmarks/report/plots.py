@@ -23,7 +23,7 @@ _WIDTH = 0.8
 
 @dataclass(frozen=True)
 class Bars:
-    """One bar in each group; None leaves its place empty."""
+    """One bar in each group; None leaves its position empty."""
 
     label: str
     colour: str
@@ -87,10 +87,10 @@ def _draw(
         axis = figure.subplots()
         for number, bars in enumerate(drawn):
             shift = (number - (len(drawn) - 1) / 2) * width
-            shown = [(place, value) for place, value in enumerate(bars.values) if value is not None]
+            shown = [(position, value) for position, value in enumerate(bars.values) if value is not None]
             heights = [value for _, value in shown]
             rectangles = axis.bar(
-                [place + shift for place, _ in shown], heights, width * 0.94, color=bars.colour, label=bars.label
+                [position + shift for position, _ in shown], heights, width * 0.94, color=bars.colour, label=bars.label
             )
             axis.bar_label(rectangles, [spoken(value) for value in heights], fontsize=7.5, padding=2)
         if logarithmic:

@@ -20,8 +20,8 @@ MIXED = (
 def original_is_installed() -> bool:
     """Only the original has a package `metisfl.driver`."""
     spec = find_spec("metisfl")
-    places = spec.submodule_search_locations if spec else None
-    return any((Path(place) / "driver").is_dir() for place in places or ())
+    locations = spec.submodule_search_locations if spec else None
+    return any((Path(location) / "driver").is_dir() for location in locations or ())
 
 
 def main() -> None:

@@ -18,13 +18,13 @@ class AttackingLearner(DigitsLearner):
         super().__init__(context)
         self.attack = context.parameters.get("attack", "none")
         self.strength = context.number("strength", 10.0)
-        self.place = context.partition.index
+        self.partition = context.partition.index
         if self.attack not in ATTACKS:
             raise ParameterError(f"parameter attack is '{self.attack}'; it must be one of {', '.join(ATTACKS)}")
 
     def train(self, weights, task):
         result = super().train(weights, task)
-        rng = np.random.default_rng([task.seed, self.place])
+        rng = np.random.default_rng([task.seed, self.partition])
         forge = ATTACKS[self.attack]
         forged = {
             name: forge(weights[name], trained, self.strength, rng).astype(trained.dtype)

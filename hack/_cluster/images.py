@@ -101,15 +101,15 @@ PIP_VARIABLES = ("PIP_FIND_LINKS", "PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "TORC
 def pip_options(environ: Mapping[str, str]) -> Iterator[str]:
     """The options that let pip find, inside a build, what it finds on this machine.
 
-    PIP_FIND_LINKS and TORCH_INDEX may name folders of wheels, which the build then sees at the same place;
+    PIP_FIND_LINKS and TORCH_INDEX may name folders of wheels, which the build then sees at the same location;
     PIP_INDEX_URL and PIP_EXTRA_INDEX_URL may hold `file:` addresses, of which the same is true.
     """
     for variable in PIP_VARIABLES:
         value = environ.get(variable)
         if not value:
             continue
-        for place in value.split():
-            folder = place.removeprefix("file://")
+        for location in value.split():
+            folder = location.removeprefix("file://")
             if Path(folder).is_absolute() and Path(folder).is_dir():
                 yield from ("--volume", f"{folder}:{folder}:ro")
         yield from ("--build-arg", f"{variable}={value}")

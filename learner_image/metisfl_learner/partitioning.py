@@ -55,7 +55,7 @@ def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[
     Partitions have equal sizes, or sizes proportional to `weights`, one for each learner. Raises PartitionError if a
     partition would be empty.
     """
-    _check_place(index, count, examples)
+    _check_partition(index, count, examples)
     shares = np.ones(count) if weights is None else np.asarray(weights, dtype=np.float64)
     if shares.shape != (count,) or not np.all(np.isfinite(shares)) or np.any(shares <= 0):
         raise PartitionError(f"weights must be {count} positive numbers, one a learner: {weights}")
@@ -70,7 +70,7 @@ def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int =
     arXiv 2102.02079). Every partition has at least `minimum` examples, which are taken from the largest ones if
     necessary. Raises PartitionError if there are fewer than count × minimum examples.
     """
-    _check_place(index, count, examples)
+    _check_partition(index, count, examples)
     _check_skew(alpha, examples, count, minimum)
     random = np.random.RandomState(seed)
     return _shuffled(random, examples, index, _proportions(random, count, alpha), minimum)
@@ -86,7 +86,7 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     members = _members(column, "column")
     if len(members) < count:
         raise PartitionError(f"column has {len(members)} different values, too few for {count} learners")
-    _check_place(index, count, len(members))
+    _check_partition(index, count, len(members))
     first, last = len(members) * index // count, len(members) * (index + 1) // count
     return np.sort(np.concatenate(members[first:last]))
 
@@ -102,7 +102,7 @@ def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int
     """
     members = _members(labels)
     total = sum(len(m) for m in members)
-    _check_place(index, count, total)
+    _check_partition(index, count, total)
     _check_skew(alpha, total, count, minimum)
     random = np.random.RandomState(seed)
     best = _draw(random, members, count, alpha)
@@ -141,10 +141,10 @@ def _shuffled(
 def _levelled(shares: list[Indices], minimum: int) -> list[Indices]:
     """Partitions with at least `minimum` examples. Missing examples are taken from the largest partition."""
     shares = list(shares)
-    for place in range(len(shares)):
-        while len(shares[place]) < minimum:
+    for index in range(len(shares)):
+        while len(shares[index]) < minimum:
             largest = max(range(len(shares)), key=lambda other: len(shares[other]))
-            shares[place] = np.append(shares[place], shares[largest][-1])
+            shares[index] = np.append(shares[index], shares[largest][-1])
             shares[largest] = shares[largest][:-1]
     return shares
 
@@ -172,10 +172,10 @@ def _members(values: ArrayLike, name: str = "labels") -> list[Indices]:
     if array.ndim != 1 or array.size == 0:
         raise PartitionError(f"{name} must be a list of one value an example, not an array of shape {array.shape}")
     try:
-        _, places, sizes = np.unique(array, return_inverse=True, return_counts=True)
+        _, classes, sizes = np.unique(array, return_inverse=True, return_counts=True)
     except TypeError as error:
         raise PartitionError(f"{name} has values that cannot be compared; are some missing? ({error})") from error
-    return np.split(np.argsort(places, kind="stable"), np.cumsum(sizes)[:-1])
+    return np.split(np.argsort(classes, kind="stable"), np.cumsum(sizes)[:-1])
 
 
 def _check_skew(alpha: float, examples: int, count: int, minimum: int) -> None:
@@ -185,7 +185,7 @@ def _check_skew(alpha: float, examples: int, count: int, minimum: int) -> None:
         raise PartitionError(f"{examples} examples cannot give {count} learners at least {minimum} each")
 
 
-def _check_place(index: int, count: int, examples: int) -> None:
+def _check_partition(index: int, count: int, examples: int) -> None:
     if not 0 <= index < count:
         raise PartitionError(f"share {index} of {count} does not exist; shares count from 0")
     if examples < count:

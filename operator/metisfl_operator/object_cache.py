@@ -25,7 +25,7 @@ OURS = f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"
 EVENT_SECONDS = 15.0
 """Events are not watched. After this time, those of a namespace are listed again."""
 
-_Place = tuple[str, str]
+_Scope = tuple[str, str]
 """Kind and namespace."""
 
 
@@ -37,7 +37,7 @@ class ObjectCache:
     namespaces: tuple[str, ...] = ()
     """The namespaces that the operator watches; empty for all."""
     monotonic: Callable[[], float] = time.monotonic
-    _held: dict[_Place, dict[str, Manifest]] = field(default_factory=dict, init=False)
+    _held: dict[_Scope, dict[str, Manifest]] = field(default_factory=dict, init=False)
     _complete: set[str] = field(default_factory=set, init=False)
     """Kinds that have been listed."""
     _events: dict[tuple[str, str], tuple[float, Sequence[Manifest]]] = field(default_factory=dict, init=False)
@@ -131,7 +131,7 @@ class ObjectCache:
 
     def _list_again(self, kind: str) -> None:
         with self._lock:
-            before = {place: dict(objects) for place, objects in self._held.items() if place[0] == kind}
+            before = {scope: dict(objects) for scope, objects in self._held.items() if scope[0] == kind}
         labels = "" if kind == KIND else OURS
         found = [each for where in self.namespaces or ("",) for each in self.server.list(kind, where, labels)]
         for each in found:
@@ -140,15 +140,15 @@ class ObjectCache:
         self._complete.add(kind)
 
     def _remove_deleted(
-        self, before: Mapping[_Place, Mapping[str, Manifest]], there: Iterable[tuple[str, str]]
+        self, before: Mapping[_Scope, Mapping[str, Manifest]], there: Iterable[tuple[str, str]]
     ) -> None:
         """Remove objects that were known before the list was made, are not in it, and have not changed since."""
         there = frozenset(there)
         with self._lock:
-            for place, objects in before.items():
+            for scope, objects in before.items():
                 for name, known in objects.items():
-                    if (place[1], name) not in there and self._held[place].get(name) is known:
-                        del self._held[place][name]
+                    if (scope[1], name) not in there and self._held[scope].get(name) is known:
+                        del self._held[scope][name]
 
     def _recent_events(self, kind: str, namespace: str, labels: str, fields: str) -> Sequence[Manifest]:
         asked, found = self._events.get((namespace, fields), (float("-inf"), ()))

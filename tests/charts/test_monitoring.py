@@ -63,14 +63,14 @@ def test_panels_do_not_overlap_and_fit() -> None:
     for text in DASHBOARDS.values():
         taken: set[tuple[int, int]] = set()
         for panel in json.loads(text)["panels"]:
-            place = panel["gridPos"]
+            position = panel["gridPos"]
             cells = {
                 (x, y)
-                for x in range(place["x"], place["x"] + place["w"])
-                for y in range(place["y"], place["y"] + place["h"])
+                for x in range(position["x"], position["x"] + position["w"])
+                for y in range(position["y"], position["y"] + position["h"])
             }
             assert not cells & taken, panel["title"]
-            assert place["x"] + place["w"] <= 24, panel["title"]
+            assert position["x"] + position["w"] <= 24, panel["title"]
             taken |= cells
 
 

@@ -88,10 +88,10 @@ async def learn(
     log = logger("learner")
 
     def make(terms: pb.JoinResponse) -> Any:
-        place = PartitionPlace(terms.partition.index, terms.partition.count)
+        partition = PartitionPlace(terms.partition.index, terms.partition.count)
         state = folder / str(ordinal)
         context = LearnerContext(
-            terms.learner_id, terms.federation, dict(terms.parameters), place, state, log, terms.evaluator
+            terms.learner_id, terms.federation, dict(terms.parameters), partition, state, log, terms.evaluator
         )
         return prepare("test:Class", learner_class, context, Transport.of(terms), terms.federation_uid)
 

@@ -29,8 +29,8 @@ SPEC = {
 
 class Site(TransformersLearner):
     def __init__(self, context: LearnerContext) -> None:
-        seed, place = context.integer("seed", 0), context.partition
-        training, test = (examples[place.index :: place.count] for examples in load_examples(MODEL, seed))
+        seed, partition = context.integer("seed", 0), context.partition
+        training, test = (examples[partition.index :: partition.count] for examples in load_examples(MODEL, seed))
         super().__init__(context, build_model(MODEL, seed), {"train": training, "test": test})
 
 

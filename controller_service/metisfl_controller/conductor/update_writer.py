@@ -35,9 +35,9 @@ class UpdateWriter:
             self._log.warning(
                 "an update was not kept: %d are already waiting to be written", MAX_WAITING, extra=_of(upload)
             )
-            upload.place.leave()
+            upload.slot.leave()
             return
-        upload.place.set_use(Use.PARKED)
+        upload.slot.set_use(Use.PARKED)
         self._waiting.append(upload)
         if self._working is None or self._working.done():
             self._working = asyncio.ensure_future(self._work())
@@ -60,13 +60,13 @@ class UpdateWriter:
             except (OSError, MemoryError, ValueError) as error:
                 self._log.warning("an update was not kept: %s", error, extra=_of(upload))
             finally:
-                upload.place.leave()
+                upload.slot.leave()
 
     async def _write(self, upload: Upload) -> None:
-        place, encoding = upload.place, upload.sections.model
-        place.set_use(Use.IN_USE)
-        await place.settled()
-        content = place.buffer[: encoding.nbytes]
+        slot, encoding = upload.slot, upload.sections.model
+        slot.set_use(Use.IN_USE)
+        await slot.settled()
+        content = slot.buffer[: encoding.nbytes]
         await asyncio.get_running_loop().run_in_executor(
             self._thread, lambda: self._updates.write(upload.task, encoding, content)
         )

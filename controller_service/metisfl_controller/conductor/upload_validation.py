@@ -58,7 +58,7 @@ class UploadValidator:
         meantime, and another one may ask again.
         """
         if upload.validation is None:
-            upload.place.set_use(Use.IN_USE)
+            upload.slot.set_use(Use.IN_USE)
             upload.validation = self.background.start(self._validate(upload))
         return await asyncio.shield(upload.validation)
 
@@ -67,7 +67,7 @@ class UploadValidator:
         task = upload.task
         while self.will_expect(task) and not self._closed:
             # Its round has closed without it, and the round in which it counts has not begun yet.
-            upload.place.set_use(Use.PARKED)
+            upload.slot.set_use(Use.PARKED)
             await self._phase_changed.wait()
         if not self.expects(task):
             self.uploads.drop(upload)
@@ -91,7 +91,7 @@ class UploadValidator:
         """Why one of its sections cannot be used."""
         if upload.sound:
             return None
-        for name, encoding, content in upload.sections.of_place(upload.place.buffer):
+        for name, encoding, content in upload.sections.split(upload.slot.buffer):
             if flaw := await self.engine.flaw(encoding, content):
                 return flaw if name == MODEL_SECTION else f"section '{name}': {flaw}"
         return None

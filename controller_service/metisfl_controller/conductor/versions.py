@@ -186,7 +186,7 @@ class Versions:
             while following := self._order.next():
                 folds.append(await self._queue(following))
         if self._order.holds(fold):
-            self.uploads.of(fold.task).place.set_use(Use.PARKED)
+            self.uploads.of(fold.task).slot.set_use(Use.PARKED)
         await asyncio.gather(*folds)
 
     async def _queue(self, fold: m.Fold) -> asyncio.Future[None]:
@@ -205,10 +205,10 @@ class Versions:
 
     async def _staged(self, fold: m.Fold) -> Staged:
         """An upload in the form that the rule expects, in memory that is not reused until it is dropped."""
-        place = self.uploads.of(fold.task).place
-        place.set_use(Use.IN_USE)
-        await place.settled()
-        return Staged(place.buffer, fold.weight, fold.task.learner, fold.steps, fold.scale)
+        slot = self.uploads.of(fold.task).slot
+        slot.set_use(Use.IN_USE)
+        await slot.settled()
+        return Staged(slot.buffer, fold.weight, fold.task.learner, fold.steps, fold.scale)
 
     def abandon(self) -> None:
         """The current round will not be committed. Free the slots of uploads that were waiting for it."""

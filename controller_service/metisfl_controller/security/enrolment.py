@@ -115,7 +115,7 @@ class Enrolment:
         try:
             return self.ledger.enrol(group, ordinal, instance, key, self.clock())
         except NotAnnouncedError as error:
-            if self._waiting[group] >= self.ledger.places[group]:
+            if self._waiting[group] >= self.ledger.group_sizes[group]:
                 raise NotAnnouncedError(f"{error}; {self._waiting[group]} of the group are already waiting") from None
         self._waiting[group] += 1
         try:

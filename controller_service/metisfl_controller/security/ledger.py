@@ -5,7 +5,7 @@ A learner has one certificate at a time, and renewals of it. It gets the first o
 group. Whether it can get another one in this way depends on where the group runs:
 
 - If the operator announces the group's pods, each pod can enrol once, with the UID from the API server. If a pod
-  replaces another one, the certificates of the old pod become invalid.
+  regroup_sizes another one, the certificates of the old pod become invalid.
 - Otherwise, a learner can enrol again after its certificate has expired or was revoked.
 
 A certificate can be renewed once. A second renewal with another key means that someone has a copy of it, and is
@@ -66,10 +66,10 @@ class Issued:
 
 @dataclass
 class Ledger:
-    """`places`: number of learners in each group. `announced_groups`: groups whose pods the operator announces.
+    """`group_sizes`: number of learners in each group. `announced_groups`: groups whose pods the operator announces.
     `revoked`: ids of revoked learners."""
 
-    places: Mapping[str, int] = field(default_factory=dict)
+    group_sizes: Mapping[str, int] = field(default_factory=dict)
     announced_groups: Collection[str] = frozenset()
     revoked: Collection[str] = frozenset()
     _issued: dict[str, Issued] = field(default_factory=dict)
@@ -83,10 +83,10 @@ class Ledger:
         return self._revoke(now)
 
     def amend(
-        self, places: Mapping[str, int], announced_groups: Collection[str], revoked: Collection[str], now: float
+        self, group_sizes: Mapping[str, int], announced_groups: Collection[str], revoked: Collection[str], now: float
     ) -> list[Issued]:
         """The federation has changed. Returns entries to store: certificates that are now revoked."""
-        self.places, self.announced_groups, self.revoked = places, announced_groups, frozenset(revoked)
+        self.group_sizes, self.announced_groups, self.revoked = group_sizes, announced_groups, frozenset(revoked)
         return self._revoke(now)
 
     def announce(self, instances: Mapping[str, str]) -> None:
@@ -98,10 +98,12 @@ class Ledger:
 
         Raises EnrolmentRefusedError, RevokedError or NotAnnouncedError.
         """
-        if group not in self.places:
-            raise EnrolmentRefusedError(f"there is no learner group '{group}'; the groups are {', '.join(self.places)}")
+        if group not in self.group_sizes:
+            raise EnrolmentRefusedError(
+                f"there is no learner group '{group}'; the groups are {', '.join(self.group_sizes)}"
+            )
         chosen = self._free(group, key, now) if ordinal is None else ordinal
-        learner = self._place(group, chosen)
+        learner = self._learner_id(group, chosen)
         if group in self.announced_groups:
             self._check_pod(learner, instance, key, now)
         elif any(entry.key != key for entry in self._live(learner, now)):
@@ -116,7 +118,7 @@ class Ledger:
         """The certificate, with the key `held`, that may be renewed for the key `key`. Raises what `recognise` raises,
         and EnrolmentRefusedError."""
         present = self.recognise(serial, held, now)
-        self._check_count(self._place(present.group, present.ordinal), now)
+        self._check_count(self._learner_id(present.group, present.ordinal), now)
         if any(entry.renews == serial and entry.key != key for entry in self._live(present.learner, now)):
             raise EnrolmentRefusedError(
                 f"this certificate of {present.learner} was already renewed with another key: somebody may have a "
@@ -168,11 +170,11 @@ class Ledger:
                 "to spec.security.revoked"
             )
 
-    def _place(self, group: str, ordinal: int) -> str:
-        learner, places = f"{group}-{ordinal}", self.places.get(group, 0)
-        if ordinal >= places:
+    def _learner_id(self, group: str, ordinal: int) -> str:
+        learner, size = f"{group}-{ordinal}", self.group_sizes.get(group, 0)
+        if ordinal >= size:
             raise EnrolmentRefusedError(
-                f"group '{group}' has {places} learners, numbered from 0; {learner} is not one of them"
+                f"group '{group}' has {size} learners, numbered from 0; {learner} is not one of them"
             )
         if learner in self.revoked:
             raise RevokedError(f"{learner} is listed in spec.security.revoked")
@@ -181,14 +183,14 @@ class Ledger:
     def _free(self, group: str, key: str, now: float) -> int:
         """The ordinal that already belongs to this key, or else the first one without a certificate."""
         free = None
-        for ordinal in range(self.places[group]):
+        for ordinal in range(self.group_sizes[group]):
             live = self._live(f"{group}-{ordinal}", now)
             if any(entry.key == key for entry in live):
                 return ordinal
             if free is None and not live and f"{group}-{ordinal}" not in self.revoked:
                 free = ordinal
         if free is None:
-            raise EnrolmentRefusedError(f"all {self.places[group]} places of group '{group}' are taken")
+            raise EnrolmentRefusedError(f"all {self.group_sizes[group]} ordinals of group '{group}' are taken")
         return free
 
     def _live(self, learner: str, now: float) -> list[Issued]:

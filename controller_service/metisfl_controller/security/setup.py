@@ -41,7 +41,7 @@ class Security:
         store = SecurityStore(settings.state_dir)
         audit = Audit(store.record, clock, log)
         ledger = Ledger()
-        ledger.amend(_places(spec), _announced(settings, spec), spec.security.revoked, clock())
+        ledger.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, clock())
         security = cls(OpenGate(), audit, ledger, store, clock)
         store.keep(revoked := ledger.load(store.certificates(clock()), clock()))
         security._record(revoked)
@@ -56,7 +56,7 @@ class Security:
         """The spec has changed. Changes of groups and revocations take effect immediately, and are durable when this
         returns."""
         now = self.clock()
-        revoked = self.ledger.amend(_places(spec), _announced(settings, spec), spec.security.revoked, now)
+        revoked = self.ledger.amend(_group_sizes(spec), _announced(settings, spec), spec.security.revoked, now)
         await asyncio.to_thread(self.store.keep, revoked)
         self._record(revoked)
 
@@ -97,7 +97,7 @@ def _tls_folder(settings: Settings, spec: FederationSpec, uid: str, log: Context
     return TlsFolder(settings.tls_dir, uid, log)
 
 
-def _places(spec: FederationSpec) -> dict[str, int]:
+def _group_sizes(spec: FederationSpec) -> dict[str, int]:
     return {group.name: group.size for group in spec.learner_groups}
 
 

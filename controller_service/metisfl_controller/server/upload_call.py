@@ -161,7 +161,7 @@ class UploadCall:
     async def _wait_for_space(self, upload: Upload, stream: Stream) -> None:
         """Return when data can be received. Raises NotNeededError, UnknownLeaseError, and OSError if there is not
         enough space."""
-        admitted = upload.place.admitted
+        admitted = upload.slot.admitted
         self._check(upload, stream)
         while not admitted.done():
             await asyncio.wait({admitted}, timeout=POLL_SECONDS)

@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 from metisfl.host.durability import make_directory, sync
 from metisfl.host.platforms import sync_data
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
-from metisfl.wire.tensor_files import Place, content, pieces, read_header
+from metisfl.wire.tensor_files import Location, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, release
 
 Allocate: TypeAlias = Callable[[int], Buffer]
@@ -82,11 +82,11 @@ def read_buffers(path: Path, sha256: str, allocate: Allocate = aligned_zeros) ->
     damaged, or has other content."""
     with _undamaged(path, sha256) as file:
         buffers = {}
-        for name, place in read_header(file).places.items():
-            if place.tensor.dtype != "uint8" or len(place.tensor.shape) != 1:
-                raise ValueError(f"'{name}' is {place.tensor}, expected bytes")
-            buffers[name] = allocate(place.nbytes)
-            fill(file, place, buffers[name])
+        for name, location in read_header(file).locations.items():
+            if location.tensor.dtype != "uint8" or len(location.tensor.shape) != 1:
+                raise ValueError(f"'{name}' is {location.tensor}, expected bytes")
+            buffers[name] = allocate(location.nbytes)
+            fill(file, location, buffers[name])
         return buffers
 
 
@@ -96,12 +96,12 @@ def read_metadata(path: Path) -> Mapping[str, str]:
         return read_header(file).metadata
 
 
-def fill(file: BufferedReader, place: Place, tensor: NDArray[np.generic]) -> None:
+def fill(file: BufferedReader, location: Location, tensor: NDArray[np.generic]) -> None:
     """Read a tensor's bytes. Raises ValueError if the file is too short."""
-    file.seek(place.start)
+    file.seek(location.start)
     for piece in pieces(tensor):
         if file.readinto(piece.data) != piece.size:
-            raise ValueError(f"the file ends within tensor '{place.tensor.name}'")
+            raise ValueError(f"the file ends within tensor '{location.tensor.name}'")
         release(piece, written=True)
 
 
@@ -119,11 +119,11 @@ def _undamaged(path: Path, sha256: str) -> Iterator[BufferedReader]:
 
 
 def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
-    places = read_header(file).places
+    locations = read_header(file).locations
     names = {tensor.name for tensor in layout.tensors}
-    problems = [f"tensor '{name}' is not part of the model" for name in places if name not in names]
+    problems = [f"tensor '{name}' is not part of the model" for name in locations if name not in names]
     for tensor in layout.tensors:
-        found = places.get(tensor.name)
+        found = locations.get(tensor.name)
         if found is None:
             problems.append(f"tensor '{tensor.name}' is missing")
         elif (found.tensor.dtype, found.tensor.shape) != (tensor.dtype, tensor.shape):
@@ -132,5 +132,5 @@ def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
         raise ValueError("; ".join(problems[:5]))
     model = allocate(layout.nbytes)
     for name, view in layout.views(model).items():
-        fill(file, places[name], view)
+        fill(file, locations[name], view)
     return model

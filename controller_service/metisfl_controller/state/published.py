@@ -101,9 +101,9 @@ class PublishedForm:
     def _spans(self, file: BinaryIO, ties: dict[str, str]) -> Iterator[_Span]:
         """All tensors of a file, one after the other, followed by those that are tied to them."""
         found = read_header(file)
-        yield _Span(file, found.data, sum(place.nbytes for place in found.places.values()))
+        yield _Span(file, found.data, sum(location.nbytes for location in found.locations.values()))
         for same_as in ties.values():
-            yield _Span(file, found.places[same_as].start, found.places[same_as].nbytes)
+            yield _Span(file, found.locations[same_as].start, found.locations[same_as].nbytes)
 
 
 class _Joined(io.RawIOBase):

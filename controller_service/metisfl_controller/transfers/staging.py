@@ -21,8 +21,8 @@ POLL_SECONDS = 0.25
 """Interval for checking the queue while uploads are waiting and nothing else happens."""
 
 
-class Place:
-    """The memory for one upload.
+class Slot:
+    """Where one upload is received: a buffer in memory, or a mapped file.
 
     `admitted`: done when data can be received. It fails with OSError if that will never be possible. `buffer` is
     replaced when the upload is moved, so do not keep references to it.
@@ -104,7 +104,7 @@ class StagingPool:
         self.executor = executor
         self._directory = directory
         self._log = log
-        self._admission: Admission[Place] = Admission(plan.slots, plan.slot_bytes, lambda place: place.received())
+        self._admission: Admission[Slot] = Admission(plan.slots, plan.slot_bytes, lambda slot: slot.received())
         self._unused: list[Buffer] = []
         self._timer: asyncio.TimerHandle | None = None
         self._blocked = 0
@@ -112,29 +112,29 @@ class StagingPool:
         self.failure: OSError | None = None
         """Why no further uploads can be received."""
 
-    def request(self, received: Callable[[], int]) -> Place:
+    def request(self, received: Callable[[], int]) -> Slot:
         """Memory for one upload, which is available immediately or later. `received`: returns the number of received
         bytes."""
-        place = Place(self, received)
-        self._admission.request(place, self._now)
+        slot = Slot(self, received)
+        self._admission.request(slot, self._now)
         self._decide()
-        return place
+        return slot
 
-    def set_use(self, place: Place, use: Use) -> None:
-        self._admission.set_use(place, use, self._now)
+    def set_use(self, slot: Slot, use: Use) -> None:
+        self._admission.set_use(slot, use, self._now)
         self._decide()
 
-    def leave(self, place: Place, *, reuse: bool = True) -> None:
-        if place.has_left:
+    def leave(self, slot: Slot, *, reuse: bool = True) -> None:
+        if slot.has_left:
             return
-        place.has_left = True
+        slot.has_left = True
         self._blocked = 0
-        self._admission.leave(place)
-        if place.file is not None:
-            place.close_file()
-        elif place.admitted.done() and reuse:
-            self._unused.append(place.buffer)
-        place.admitted.cancel()
+        self._admission.leave(slot)
+        if slot.file is not None:
+            slot.close_file()
+        elif slot.admitted.done() and reuse:
+            self._unused.append(slot.buffer)
+        slot.admitted.cancel()
         self._decide()
 
     @property
@@ -145,10 +145,10 @@ class StagingPool:
         while decisions := self._admission.decide(self._now):
             for decision in decisions:
                 match decision:
-                    case Admit(place, to_file):
-                        self._admit(place, to_file)
-                    case MoveToFile(place):
-                        self._start_moving(place)
+                    case Admit(slot, to_file):
+                        self._admit(slot, to_file)
+                    case MoveToFile(slot):
+                        self._start_moving(slot)
         if self._timer is None and self._admission.waiting:
             self._timer = asyncio.get_running_loop().call_later(POLL_SECONDS, self._on_timer)
 
@@ -156,31 +156,31 @@ class StagingPool:
         self._timer = None
         self._decide()
 
-    def _admit(self, place: Place, to_file: bool) -> None:
+    def _admit(self, slot: Slot, to_file: bool) -> None:
         memory = None if to_file or self.plan.on_disk else self._memory()
         if memory is None:
-            self._make_file(place, self._admit_to_file, self._reject)
+            self._make_file(slot, self._admit_to_file, self._reject)
         else:
-            place.buffer = memory
-            place.admitted.set_result(None)
+            slot.buffer = memory
+            slot.admitted.set_result(None)
 
-    def _admit_to_file(self, place: Place, file: MappedFile) -> None:
-        if place.has_left:
+    def _admit_to_file(self, slot: Slot, file: MappedFile) -> None:
+        if slot.has_left:
             file.close()
             return
-        place.file, place.buffer = file, file.buffer
-        place.admitted.set_result(None)
+        slot.file, slot.buffer = file, file.buffer
+        slot.admitted.set_result(None)
 
     def _make_file(
-        self, place: Place, use: Callable[[Place, MappedFile], None], fail: Callable[[Place, OSError], None]
+        self, slot: Slot, use: Callable[[Slot, MappedFile], None], fail: Callable[[Slot, OSError], None]
     ) -> None:
         """In a thread, because some file systems cannot reserve space, and all bytes have to be written."""
 
         def made(making: asyncio.Future[MappedFile]) -> None:
             try:
-                use(place, making.result())
+                use(slot, making.result())
             except OSError as error:
-                fail(place, error)
+                fail(slot, error)
             self._decide()
 
         making = asyncio.get_running_loop().run_in_executor(
@@ -188,17 +188,17 @@ class StagingPool:
         )
         making.add_done_callback(made)
 
-    def _reject(self, place: Place, error: OSError) -> None:
-        if place.has_left:
+    def _reject(self, slot: Slot, error: OSError) -> None:
+        if slot.has_left:
             return
-        self._admission.not_admitted(place, self._now)
+        self._admission.not_admitted(slot, self._now)
         if self._admission.in_slots or self._admission.in_files:
             self._log.warning("an upload is waiting for memory: %s", error)
             return
         # None of the current uploads will ever free enough space.
-        self._admission.leave(place)
-        place.has_left = True
-        place.admitted.set_exception(error)
+        self._admission.leave(slot)
+        slot.has_left = True
+        slot.admitted.set_exception(error)
 
     def _memory(self) -> Buffer | None:
         # The slot that was used last, whose pages are mapped and may be in the processor's cache.
@@ -209,36 +209,36 @@ class StagingPool:
         except MemoryError:
             return None
 
-    def _start_moving(self, place: Place) -> None:
-        if place.in_memory:
-            self._make_file(place, self._copy_to_file, self._keep_in_memory)
+    def _start_moving(self, slot: Slot) -> None:
+        if slot.in_memory:
+            self._make_file(slot, self._copy_to_file, self._keep_in_memory)
         else:
             # It is already in a file, or will be.
-            self._admission.moved(place)
+            self._admission.moved(slot)
 
-    def _keep_in_memory(self, place: Place, error: OSError) -> None:
+    def _keep_in_memory(self, slot: Slot, error: OSError) -> None:
         self._log.warning("an upload stays in memory although others are waiting: %s", error)
-        self._admission.not_moved(place, self._now)
+        self._admission.not_moved(slot, self._now)
         self._blocked = self._blocked + 1 if self._admission.blocked else 0
         if self._blocked > 1:
             self.failure = error
 
-    def _copy_to_file(self, place: Place, file: MappedFile) -> None:
-        if place.has_left or not self._admission.may_move(place):
+    def _copy_to_file(self, slot: Slot, file: MappedFile) -> None:
+        if slot.has_left or not self._admission.may_move(slot):
             file.close()
-            self._admission.stays(place)
+            self._admission.stays(slot)
             return
-        memory, arrived = place.buffer, place.received()
-        place.file, place.buffer = file, file.buffer
-        copied = place.begin(lambda: file.write(0, memory.data[:arrived]))
-        copied.add_done_callback(lambda _: self._moved(place, memory, copied))
+        memory, arrived = slot.buffer, slot.received()
+        slot.file, slot.buffer = file, file.buffer
+        copied = slot.begin(lambda: file.write(0, memory.data[:arrived]))
+        copied.add_done_callback(lambda _: self._moved(slot, memory, copied))
 
-    def _moved(self, place: Place, memory: Buffer, copied: asyncio.Future[None]) -> None:
+    def _moved(self, slot: Slot, memory: Buffer, copied: asyncio.Future[None]) -> None:
         if not copied.cancelled() and (error := copied.exception()):
             # The code that receives or reads the upload gets the error, too.
             self._log.error("an upload could not be copied to disk: %s", error)
         self._unused.append(memory)
-        self._admission.moved(place)
+        self._admission.moved(slot)
         self._decide()
 
 

@@ -19,7 +19,7 @@ from metisfl_controller.aggregation.memory import ModelMemory
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.checks import check_report, declared_sections, declared_unsent_tensors
-from metisfl_controller.transfers.staging import Place, StagingPool, remove_left_overs
+from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
 
 WRITERS = 4
 """Number of threads that write uploads to disk, which is the number of slots for large models."""
@@ -32,7 +32,7 @@ class Upload:
     task: TaskId
     sections: Sections
     arriving: Reassembly
-    place: Place
+    slot: Slot
     searches: Sequence[Search]
     """One for each section."""
     report: pb.TrainingReport
@@ -49,7 +49,7 @@ class Upload:
 
     async def settled(self) -> None:
         """Return when all received data have been stored. Raises OSError if the disk fails."""
-        await self.place.settled()
+        await self.slot.settled()
 
     async def take(self, chunk: ChunkFrame) -> None:
         """Store a chunk, without waiting if the upload is in memory. Raises FrameError if it is not the next one, and
@@ -57,11 +57,11 @@ class Upload:
         self.arriving.take(chunk)
         start, stop = chunk.offset, chunk.offset + len(chunk.data)
         section = self.sections.starts[chunk.section]
-        writing = self.place.write(section + start, chunk.data)
+        writing = self.slot.write(section + start, chunk.data)
         if writing is not None:
             self.sound = False
             await writing
-        elif self.searches[chunk.section].finds(self.place.buffer[section:], start, stop):
+        elif self.searches[chunk.section].finds(self.slot.buffer[section:], start, stop):
             self.sound = False
 
 
@@ -117,11 +117,11 @@ class Uploads:
         if upload is None:
             arriving = Reassembly(*sections.sizes)
             staging = self._staging_for(sections, model or sections.model.layout)
-            place = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
-            upload = Upload(task, sections, arriving, place, staging.searches, header.report)
+            slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
+            upload = Upload(task, sections, arriving, slot, staging.searches, header.report)
             self._open[task] = upload
         upload.report, upload.unsent, upload.stream = header.report, unsent, stream
-        upload.place.set_use(Use.FILLING)
+        upload.slot.set_use(Use.FILLING)
         return upload
 
     def of(self, task: TaskId) -> Upload:
@@ -131,8 +131,8 @@ class Uploads:
     def leave_to_be_resumed(self, upload: Upload) -> None:
         """The stream of this upload broke. If it had no slot yet, there is nothing to resume, and it is dropped."""
         upload.stream = None
-        if upload.place.admitted.done() and not upload.place.has_left:
-            upload.place.set_use(Use.BROKEN)
+        if upload.slot.admitted.done() and not upload.slot.has_left:
+            upload.slot.set_use(Use.BROKEN)
         else:
             self.drop(upload)
 
@@ -140,7 +140,7 @@ class Uploads:
         """Free its slot, after which its content must not be used. Can be called repeatedly."""
         if self._open.get(upload.task) is upload:
             del self._open[upload.task]
-            upload.place.leave()
+            upload.slot.leave()
 
     def hand_over(self, upload: Upload) -> bool:
         """Remove an upload. The caller then has to free its slot. Returns False if it has already been removed."""
@@ -149,7 +149,7 @@ class Uploads:
     def keep(self, upload: Upload) -> Buffer:
         """Remove an upload and take ownership of its content."""
         del self._open[upload.task]
-        return upload.place.keep()
+        return upload.slot.keep()
 
     def stale(self, expected: Callable[[TaskId], bool]) -> list[Upload]:
         """Uploads whose task no longer counts."""

@@ -86,7 +86,7 @@ class ChangesDocument(_Document):
     )
     federation: FederationDocument | None = Field(default=None, description="Without `learners` and `evaluators`")
     learners: list[LearnerDocument] | None = None
-    gone: list[str] | None = Field(default=None, description="Learners and evaluators that have no place any more")
+    gone: list[str] | None = Field(default=None, description="Learners and evaluators that are no longer members")
     evaluators: list[EvaluatorDocument] | None = None
     rounds: list[RoundSummary] | None = None
     models: list[ModelDocument] | None = Field(default=None, description="All that are stored")

@@ -47,7 +47,7 @@ class _Document(BaseModel):
 
 
 class Member(_Document):
-    """A file of the archive, by its place in the state directory."""
+    """A file of the archive, by its path in the state directory."""
 
     name: _MemberName
     bytes: _Count

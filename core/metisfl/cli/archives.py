@@ -112,8 +112,8 @@ def restore(
             left = restore(cluster, made, wanted, image or controller_image(), timeout)
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
-        place = cluster.place
+        location = cluster.location
     if left:
         click.echo(left, err=True)
-    click.echo(f"{wanted.name} in {place}: version {manifest.version} of {manifest.federation}")
+    click.echo(f"{wanted.name} in {location}: version {manifest.version} of {manifest.federation}")
     click.echo(f"to continue from it, set spec.controller.storage.existingClaim: {wanted.name}")

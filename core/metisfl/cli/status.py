@@ -53,7 +53,7 @@ def status(
             listed = federations(cluster, everywhere)
             lines = [json.dumps(listed)] if as_json else table(listed, datetime.now(UTC), everywhere)
             if not listed and not as_json:
-                lines = [f"no Federations in {'any namespace' if everywhere else cluster.place}"]
+                lines = [f"no Federations in {'any namespace' if everywhere else cluster.location}"]
     click.echo("\n".join(lines))
 
 

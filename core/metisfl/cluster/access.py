@@ -43,7 +43,7 @@ class Cluster:
     namespace: str
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return f"namespace '{self.namespace}' (context '{self.context}')"
 
     def get(self, path: str, query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None) -> Any:

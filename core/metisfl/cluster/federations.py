@@ -25,7 +25,7 @@ def federations(cluster: Cluster, everywhere: bool = False) -> list[Json]:
     except RefusedError as error:
         if error.code == 404:
             raise _not_installed(cluster) from error
-        where = "all namespaces" if everywhere else cluster.place
+        where = "all namespaces" if everywhere else cluster.location
         raise ClusterError(f"Federations in {where} cannot be listed: {error}") from error
     return items
 
@@ -45,7 +45,7 @@ def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
     try:
         cluster.merge(_path(cluster, name), {"spec": {"suspend": suspended}})
     except RefusedError as error:
-        raise ClusterError(f"Federation '{name}' in {cluster.place} cannot be changed: {error}") from error
+        raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be changed: {error}") from error
     return True
 
 
@@ -77,8 +77,8 @@ def _read_error(error: RefusedError, cluster: Cluster, name: str) -> ClusterErro
     if error.code == 404 and not error.by_api_server:
         return _not_installed(cluster)
     if error.code == 404:
-        return ClusterError(f"there is no Federation '{name}' in {cluster.place}; choose another namespace with -n")
-    return ClusterError(f"Federation '{name}' in {cluster.place} cannot be read: {error}")
+        return ClusterError(f"there is no Federation '{name}' in {cluster.location}; choose another namespace with -n")
+    return ClusterError(f"Federation '{name}' in {cluster.location} cannot be read: {error}")
 
 
 def _not_installed(cluster: Cluster) -> ClusterError:

@@ -33,10 +33,10 @@ def read_log(
                 yield f"pod '{pod}' no longer exists; the controller's last message about {learner}: {words}"
                 return
             raise ClusterError(
-                f"there is no pod '{pod}' in {cluster.place}: it was not created yet, or deleted; see `metisfl "
+                f"there is no pod '{pod}' in {cluster.location}: it was not created yet, or deleted; see `metisfl "
                 "describe`. Logs of external learners are at their sites"
             ) from error
-        raise ClusterError(f"the log of pod '{pod}' in {cluster.place} cannot be read: {error}") from error
+        raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
     with stream:
         yield from stream.lines()
 

@@ -186,7 +186,7 @@ def _create(cluster: Cluster, kind: str, manifest: Json) -> str:
         hint = "; choose another name with --claim" if error.code == 409 else ""
         name = manifest["metadata"]["name"]
         raise ClusterError(
-            f"{manifest['kind']} '{name}' cannot be created in {cluster.place}: {error}{hint}"
+            f"{manifest['kind']} '{name}' cannot be created in {cluster.location}: {error}{hint}"
         ) from error
 
 

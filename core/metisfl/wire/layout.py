@@ -168,7 +168,7 @@ class Layout:
                 )
             else:
                 view[...] = array
-        problems += [f"tensor '{name}' is not part of the model" for name in arrays if name not in self._places]
+        problems += [f"tensor '{name}' is not part of the model" for name in arrays if name not in self._offsets]
         if problems:
             raise LayoutError("; ".join(problems[:5]))
         return buffer
@@ -179,21 +179,21 @@ class Layout:
             raise LayoutError(f"a buffer of {self.nbytes} bytes is needed, and {buffer.nbytes} were given")
         views = {}
         for tensor in self.tensors:
-            start, dtype = self._places[tensor.name]
+            start, dtype = self._offsets[tensor.name]
             stop = start + tensor.elements * dtype.itemsize
             views[tensor.name] = buffer[start:stop].view(dtype).reshape(tensor.shape)
         return views
 
     @cached_property
-    def _places(self) -> dict[str, tuple[int, np.dtype[np.generic]]]:
+    def _offsets(self) -> dict[str, tuple[int, np.dtype[np.generic]]]:
         """Byte offset and dtype of every tensor."""
         nexts = {(s.dtype.name, s.trainable): s.offset for s in self.segments}
-        places = {}
+        offsets = {}
         for tensor in self.tensors:
             key, dtype = (tensor.dtype, tensor.trainable), numpy_dtype(tensor.dtype)
-            places[tensor.name] = (nexts[key], dtype)
+            offsets[tensor.name] = (nexts[key], dtype)
             nexts[key] += tensor.elements * dtype.itemsize
-        return places
+        return offsets
 
     def tensor_at(self, segment: Segment, element: int) -> str:
         """The name of the tensor that contains an element of a segment."""

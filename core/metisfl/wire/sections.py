@@ -62,10 +62,10 @@ class Sections:
         """Size of a buffer for all sections, including gaps."""
         return self.starts[-1] + self.sizes[-1]
 
-    def of_place(self, place: Buffer) -> Iterator[tuple[str, Encoding, Buffer]]:
+    def split(self, buffer: Buffer) -> Iterator[tuple[str, Encoding, Buffer]]:
         """Each section with its encoded bytes, as a view of a buffer for all sections."""
         for (name, encoding), start, nbytes in zip(self.encodings, self.starts, self.sizes, strict=True):
-            yield name, encoding, place[start : start + nbytes]
+            yield name, encoding, buffer[start : start + nbytes]
 
     def announce(self) -> list[model_pb2.Section]:
         """The description of the sections in a transfer's header."""

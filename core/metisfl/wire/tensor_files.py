@@ -43,7 +43,7 @@ PIECE_BYTES = 16 << 20
 
 
 @dataclass(frozen=True)
-class Place:
+class Location:
     """The position of a tensor in a file."""
 
     tensor: TensorSpec
@@ -56,7 +56,7 @@ class Place:
 class Header:
     """The header of a file. `data`: offset of the tensors' bytes."""
 
-    places: Mapping[str, Place]
+    locations: Mapping[str, Location]
     metadata: Mapping[str, str]
     data: int
 
@@ -106,24 +106,24 @@ def read_header(file: BinaryIO) -> Header:
     data = 8 + length
     try:
         metadata = document.pop(RESERVED_NAME, {})
-        places = {name: _place(name, entry, data) for name, entry in document.items()}
+        locations = {name: _location(name, entry, data) for name, entry in document.items()}
     except (AttributeError, KeyError, TypeError) as error:
         raise ValueError(f"not a safetensors header: {type(error).__name__}: {error}") from error
-    return Header(places, metadata, data)
+    return Header(locations, metadata, data)
 
 
 def mapped(file: BinaryIO) -> dict[str, NDArray[Any]]:
     """The tensors of an open file, as read-only memory maps. The file may be removed, and only tensors that are read
     use memory. Raises ValueError if the file is incomplete."""
     found = read_header(file)
-    whole = np.memmap(file, np.uint8, "r") if found.places else np.zeros(0, np.uint8)
+    whole = np.memmap(file, np.uint8, "r") if found.locations else np.zeros(0, np.uint8)
     tensors = {}
-    for name, place in found.places.items():
-        part = whole[place.start : place.start + place.nbytes]
-        if part.size != place.nbytes:
+    for name, location in found.locations.items():
+        part = whole[location.start : location.start + location.nbytes]
+        if part.size != location.nbytes:
             raise ValueError(f"the file ends within tensor '{name}'")
         # Copied only if the dtype needs an alignment that the file does not have.
-        tensors[name] = np.asarray(part).view(numpy_dtype(place.tensor.dtype)).reshape(place.tensor.shape)
+        tensors[name] = np.asarray(part).view(numpy_dtype(location.tensor.dtype)).reshape(location.tensor.shape)
     return tensors
 
 
@@ -134,9 +134,9 @@ def pieces(tensor: NDArray[Any]) -> Iterator[Buffer]:
         yield whole[start : start + PIECE_BYTES]
 
 
-def _place(name: str, entry: Mapping[str, Any], data: int) -> Place:
+def _location(name: str, entry: Mapping[str, Any], data: int) -> Location:
     start, stop = entry["data_offsets"]
     tensor = TensorSpec(name, _NAMES.get(entry["dtype"], str(entry["dtype"])), tuple(entry["shape"]))
     if tensor.dtype in DTYPES and not (0 <= start <= stop and stop - start == nbytes_of(tensor)):
         raise ValueError(f"tensor '{name}' is {tensor}, which does not take the bytes from {start} to {stop}")
-    return Place(tensor, data + start, stop - start)
+    return Location(tensor, data + start, stop - start)

@@ -104,7 +104,7 @@ class Download:
     def __init__(self, version: int, sections: Sections) -> None:
         self.version = version
         self.sections = sections
-        self.place: Buffer = aligned_zeros(sections.nbytes)
+        self.buffer: Buffer = aligned_zeros(sections.nbytes)
         self.arriving = Reassembly(*sections.sizes)
 
     @property
@@ -113,7 +113,7 @@ class Download:
 
     def received(self) -> ReceivedModel:
         """The received model, decoded."""
-        parts = {name: encoding.decode(part) for name, encoding, part in self.sections.of_place(self.place)}
+        parts = {name: encoding.decode(part) for name, encoding, part in self.sections.split(self.buffer)}
         return ReceivedModel(parts[MODEL_SECTION], parts.get(CONTROL_SECTION))
 
     def request(self, lease_id: str) -> pb.DownloadRequest:
@@ -151,7 +151,7 @@ class Download:
         """Raises FrameError unless this is the next chunk."""
         self.arriving.take(chunk)
         start = self.sections.starts[chunk.section] + chunk.offset
-        self.place.data[start : start + len(chunk.data)] = chunk.data
+        self.buffer.data[start : start + len(chunk.data)] = chunk.data
 
 
 class FrozenDownload:

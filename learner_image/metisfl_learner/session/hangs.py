@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from metisfl.logs import ContextLogger
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.user_code.loading import place
+from metisfl_learner.user_code.loading import location
 from metisfl_learner.user_code.worker import Call, Worker
 
 POLL_SECONDS = 0.1
@@ -69,8 +69,8 @@ class HangWatch:
         self._log.error("%s hangs. It is at:\n%s", call.what, _stack_text(self._worker))
         raise FatalError(
             ExitCode.UNRESPONSIVE,
-            f"{call.what} hangs ({place(stack)}): it began {time.monotonic() - call.began_at:.0f} s ago, and its task "
-            f"was cancelled {patience:.0f} s ago. If it is only slow, raise parameter cancelSeconds, or call "
+            f"{call.what} hangs ({location(stack)}): it began {time.monotonic() - call.began_at:.0f} s ago, and its "
+            f"task was cancelled {patience:.0f} s ago. If it is only slow, raise parameter cancelSeconds, or call "
             "task.report() in train(), which ends it when it is cancelled",
         )
 

@@ -55,11 +55,11 @@ def construct(entrypoint: str, learner_class: type[Learner], context: LearnerCon
 def explain(error: BaseException) -> str:
     """An exception in one line: its type, its message, and the line of the user's code that raised it."""
     text = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
-    where = place(traceback.extract_tb(error.__traceback__))
+    where = location(traceback.extract_tb(error.__traceback__))
     return f"{text} ({where})" if where else text
 
 
-def place(frames: Iterable[traceback.FrameSummary]) -> str:
+def location(frames: Iterable[traceback.FrameSummary]) -> str:
     """The line of the user's code in these frames, such as `mine.py, line 3, in train`; empty if there is none."""
     package = str(Path(__file__).parent.parent)
     frames = [frame for frame in frames if not frame.filename.startswith(IMPORTING)]

@@ -31,7 +31,7 @@ from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
 from tests.kernels import compile_once
 
-# Before anything imports Numba; the controller keeps its kernels in the same place.
+# Before anything imports Numba; the controller keeps its kernels in the same folder.
 compile_once()
 
 WAIT_SECONDS = 30.0
@@ -263,7 +263,7 @@ class Player:
         assert receipt.outcome == pb.OUTCOME_ACCEPTED, receipt
 
     async def download(self, version: int, offset: int = 0, **changes: Any) -> Buffer:
-        """The encoded sections in their place, those of the first from `offset` on, checked against the header and the
+        """The encoded sections in their buffer, those of the first from `offset` on, checked against the header and the
         chunks' positions."""
         sections = self.transport.download_sections(self.layout)
         request = pb.DownloadRequest(
@@ -275,8 +275,8 @@ class Player:
                 **changes,
             }
         )
-        place, positions = aligned_zeros(sections.nbytes), [offset, *[0] * (len(sections.names) - 1)]
-        parts = [part for _, _, part in sections.of_place(place)]
+        buffer, positions = aligned_zeros(sections.nbytes), [offset, *[0] * (len(sections.names) - 1)]
+        parts = [part for _, _, part in sections.split(buffer)]
         call = rpc.DOWNLOAD.stub(self.channel)(timeout=WAIT_SECONDS)
         await call.write(request)
         await call.done_writing()
@@ -293,12 +293,12 @@ class Player:
             elif part.HasField("finish") and offset == 0:
                 assert list(part.finish.section_checksums) == [frames.section_checksum(part.data) for part in parts]
         assert positions == list(sections.sizes)
-        return place
+        return buffer
 
     async def model(self, version: int) -> dict[str, np.ndarray]:
         """The version as this learner receives it, which updates are relative to from now on."""
-        sections, place = self.transport.download_sections(self.layout), await self.download(version)
-        parts = {name: encoding.decode(part) for name, encoding, part in sections.of_place(place)}
+        sections, buffer = self.transport.download_sections(self.layout), await self.download(version)
+        parts = {name: encoding.decode(part) for name, encoding, part in sections.split(buffer)}
         self.received, self.control = parts["model"], parts.get("control")
         return self.layout.views(self.received)
 

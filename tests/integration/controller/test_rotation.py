@@ -44,8 +44,8 @@ async def learning(address: str, given: Path, state: Path, ordinal: int | None =
     log = logs.logger("test")
 
     def make(terms: pb.JoinResponse) -> Any:
-        place = PartitionPlace(terms.partition.index, terms.partition.count)
-        context = LearnerContext(terms.learner_id, terms.federation, dict(terms.parameters), place, None, log)
+        partition = PartitionPlace(terms.partition.index, terms.partition.count)
+        context = LearnerContext(terms.learner_id, terms.federation, dict(terms.parameters), partition, None, log)
         return prepare("test:Learner", LineLearner, context, Transport.of(terms), terms.federation_uid)
 
     request = pb.JoinRequest(

@@ -162,8 +162,8 @@ async def test_a_used_up_bundle_is_refused(secured: Callable[..., Any]) -> None:
         async with refused(DENIED, "a-0 is already enrolled"):
             await site.enrol(0)
         second = await site.enrol()
-        assert _identity(second) == LearnerIdentity(UID, "a", 1), "the first free place"
-        for ordinal, words in ((None, "all 2 places of group 'a' are taken"), (2, "a-2 is not one of them")):
+        assert _identity(second) == LearnerIdentity(UID, "a", 1), "the first free ordinal"
+        for ordinal, words in ((None, "all 2 ordinals of group 'a' are taken"), (2, "a-2 is not one of them")):
             async with refused(DENIED, words):
                 await site.enrol(ordinal)
 

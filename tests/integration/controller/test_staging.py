@@ -69,7 +69,7 @@ async def test_stalled_uploads_do_not_delay_others(training: Any, budget: str) -
         np.testing.assert_array_equal((await players[0].model(1))["w"], LARGE["w"] + 13.5)
 
 
-async def test_a_stalled_upload_goes_on_where_it_was_after_it_lost_its_place(training: Any) -> None:
+async def test_a_stalled_upload_goes_on_where_it_was_after_it_lost_its_slot(training: Any) -> None:
     async with training("a-0", "a-1", arrays=LARGE, controller=memory(ONE_SLOT)) as (table, players, tasks):
         buffer = players[0].layout.pack({"w": LARGE["w"] + 2})
         call = await begun(players[0], tasks[0], buffer, chunks=2)
@@ -148,7 +148,7 @@ class TestWaiting:
             assert (await last).outcome == pb.OUTCOME_ACCEPTED
             await players[1].delivers(tasks[1])
 
-    async def test_the_learner_that_asks_again_takes_its_own_place(self, training: Any) -> None:
+    async def test_the_learner_that_asks_again_takes_its_own_slot(self, training: Any) -> None:
         async with training(*learners(3), arrays=LARGE, controller=memory(ONE_SLOT)) as (_, players, tasks):
             buffer = players[0].layout.pack(LARGE)
             call = await begun(players[0], tasks[0], buffer)
@@ -230,7 +230,7 @@ def anonymous_bytes(process: Any) -> int:
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("RssAnon:"))
 
 
-# ---- streams that break the rules free their place
+# ---- streams that break the rules free their slot
 
 
 def _chunk(buffer: Buffer, number: int, **changes: int) -> pb.UploadRequest:

@@ -356,8 +356,10 @@ def attach() -> Callable[..., Any]:
         log = logs.logger("test")
 
         def make(terms: pb.JoinResponse) -> Any:
-            place = PartitionPlace(terms.partition.index, terms.partition.count)
-            context = LearnerContext(terms.learner_id, terms.federation, dict(terms.parameters), place, state_dir, log)
+            partition = PartitionPlace(terms.partition.index, terms.partition.count)
+            context = LearnerContext(
+                terms.learner_id, terms.federation, dict(terms.parameters), partition, state_dir, log
+            )
             return prepare("test:Learner", learner_class, context, Transport.of(terms), terms.federation_uid)
 
         async with ControllerClient(address) as client:

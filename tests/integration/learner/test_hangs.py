@@ -65,7 +65,7 @@ def order(kind: pb.TaskKind.ValueType, task_id: str = "t") -> pb.Task:
     ],
     ids=["train(), in Python", "evaluate(), in C", "initial_weights(), at a lock"],
 )
-async def test_code_that_ignores_its_cancellation_ends_the_learner_with_the_place_where_it_hangs(
+async def test_code_that_ignores_its_cancellation_ends_the_learner_with_the_location_where_it_hangs(
     controller: Any, launch: Any, tmp_path: Path, kind: Any, method: str
 ) -> None:
     controller.terms = HASTE

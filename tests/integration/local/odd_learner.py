@@ -17,9 +17,9 @@ class OddLearner(Learner):
         super().__init__(context)
         self.trouble = context.parameters.get(context.learner_id, "")
         x, y = load_wine(return_X_y=True)
-        split, place = held_out_split(y), context.partition
-        train = split.train[iid(len(split.train), place.index, place.count)]
-        test = split.test[iid(len(split.test), place.index, place.count)]
+        split, partition = held_out_split(y), context.partition
+        train = split.train[iid(len(split.train), partition.index, partition.count)]
+        test = split.test[iid(len(split.test), partition.index, partition.count)]
         if self.trouble == "one class":
             test = test[y[test] == 0]
         x = ((x - x[split.train].mean(0)) / x[split.train].std(0)).astype(np.float32)

@@ -76,18 +76,18 @@ def fill(module: nn.Module, seed: int) -> None:
 
 
 class Site(TorchLearner):
-    """Its data depend on its place."""
+    """Its data depend on its partition."""
 
     send: ClassVar[Send] = "trainable"
     seeds: ClassVar[Sequence[int]] = (0, 0, 0)
     """Of each site's own base."""
 
     def __init__(self, context: LearnerContext) -> None:
-        place = context.partition.index
-        numbers = np.random.default_rng(place)
-        x = torch.from_numpy(numbers.normal(place, 1, (24, 64)).astype(np.float32))
+        partition = context.partition.index
+        numbers = np.random.default_rng(partition)
+        x = torch.from_numpy(numbers.normal(partition, 1, (24, 64)).astype(np.float32))
         y = torch.from_numpy(numbers.integers(0, 3, 24))
-        super().__init__(context, Network(self.seeds[place]), (x[:16], y[:16]), (x[16:], y[16:]), send=self.send)
+        super().__init__(context, Network(self.seeds[partition]), (x[:16], y[:16]), (x[16:], y[16:]), send=self.send)
 
 
 class TiedSite(TorchLearner):
@@ -171,12 +171,12 @@ async def test_personal_tensors_stay_with_their_learner(tmp_path: Path) -> None:
         send = ("middle.*", "norm.*")
 
         def train(self, weights: Any, task: Any) -> Any:
-            place = self.context.partition.index
+            partition = self.context.partition.index
             self._load(weights)
-            if place in heads:
-                np.testing.assert_array_equal(self.model.head.weight.detach(), heads[place])
+            if partition in heads:
+                np.testing.assert_array_equal(self.model.head.weight.detach(), heads[partition])
             result = super().train(weights, task)
-            heads[place] = self.model.head.weight.detach().numpy().copy()
+            heads[partition] = self.model.head.weight.detach().numpy().copy()
             return result
 
     published, _ = await run(tmp_path, Personal, rounds=3)

@@ -78,19 +78,19 @@ def test_control_variates_travel_without_loss_beside_any_codec(codec: Codec) -> 
     assert (Transport.of(terms).codec, Transport.of(terms).control) == (codec, True)
 
 
-# ---- places and headers
+# ---- buffers and headers
 
 
 @given(st.integers(1, 1000), st.integers(1, 1000))
-def test_sections_share_a_place_without_touching(first: int, second: int) -> None:
+def test_sections_share_a_buffer_without_touching(first: int, second: int) -> None:
     sections = sections_of(first, second)
-    place = aligned_zeros(sections.nbytes)
-    for number, (_, encoding, part) in enumerate(sections.of_place(place), 1):
+    buffer = aligned_zeros(sections.nbytes)
+    for number, (_, encoding, part) in enumerate(sections.split(buffer), 1):
         assert part.size == encoding.nbytes
         assert part.ctypes.data % 64 == 0
         part[:] = number
-    assert np.count_nonzero(place == 1) == first
-    assert np.count_nonzero(place == 2) == second
+    assert np.count_nonzero(buffer == 1) == first
+    assert np.count_nonzero(buffer == 2) == second
 
 
 SECTIONS = sections_of(10, 20)

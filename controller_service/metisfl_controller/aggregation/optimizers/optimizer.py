@@ -42,7 +42,7 @@ class ServerOptimizer:
         """`allocate`: allocates zeroed buffers with the given number of bytes, aligned to 64 bytes. It may raise
         OSError."""
         self._step = step
-        self._places, self._nbytes = _places(layout)
+        self._offsets, self._nbytes = _offsets(layout)
         self._moments = {name: self._filled(allocate(self._nbytes), value) for name, value in step.initial.items()}
 
     def step(self, sums: SegmentSums, divisor: float, share: float, base: NDArray[Any], out: NDArray[Any]) -> None:
@@ -82,29 +82,29 @@ class ServerOptimizer:
                 moment[start:stop] = state[name][start:stop]
 
     def _filled(self, moment: Buffer, value: float) -> Buffer:
-        for segment in self._places if value else ():
+        for segment in self._offsets if value else ():
             part = self._of(segment, moment)
             for start, stop in tiles(part.size, written=[part]):
                 part[start:stop] = value
         return moment
 
     def _of(self, segment: Segment, moment: Buffer) -> NDArray[Any]:
-        start, dtype = self._places[segment]
+        start, dtype = self._offsets[segment]
         return moment[start : start + segment.elements * dtype.itemsize].view(dtype)
 
 
 def moments_nbytes(layout: Layout) -> int:
     """Size of each moment in bytes."""
-    return _places(layout)[1]
+    return _offsets(layout)[1]
 
 
-def _places(layout: Layout) -> tuple[dict[Segment, tuple[int, np.dtype[Any]]], int]:
+def _offsets(layout: Layout) -> tuple[dict[Segment, tuple[int, np.dtype[Any]]], int]:
     """Offset and dtype of each optimised segment in a moment, and the total size in bytes."""
-    places: dict[Segment, tuple[int, np.dtype[Any]]] = {}
+    offsets: dict[Segment, tuple[int, np.dtype[Any]]] = {}
     offset = 0
     for segment in layout.segments:
         if segment.trainable and is_float(segment.dtype):
             dtype = np.dtype(np.float64 if segment.dtype == np.float64 else np.float32)
-            places[segment] = offset, dtype
+            offsets[segment] = offset, dtype
             offset = aligned(offset + segment.elements * dtype.itemsize)
-    return places, offset
+    return offsets, offset

@@ -152,7 +152,7 @@ class Scaffold(ConfiguredRule):
         terms = []
         for upload in uploads:
             kinds.require(upload.content, self._uploads.nbytes, "an upload")
-            *_, (_, _, change) = self._uploads.of_place(upload.content)
+            *_, (_, _, change) = self._uploads.split(upload.content)
             stamp = Stamp.of(self._control.layout, change)
             if not self._leads_on(upload, stamp):
                 self._round.broken.append(upload.learner)

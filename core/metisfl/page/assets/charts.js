@@ -98,9 +98,9 @@ export class LineChart extends Chart {
     return svg;
   }
 
-  selectNearest(place) {
+  selectNearest(position) {
     if (!this.rounds) return;
-    const distance = (round) => Math.abs(this.x(round) - place);
+    const distance = (round) => Math.abs(this.x(round) - position);
     this.select(this.rounds.reduce((best, round) => (distance(round) < distance(best) ? round : best)));
   }
 

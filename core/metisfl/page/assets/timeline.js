@@ -98,11 +98,11 @@ export class TimelineSection {
     let free = -Infinity;
     const { rounds, federation, unit } = this.state;
     for (const { number, startedAt } of federation.round ? [...rounds, federation.round] : rounds) {
-      const time = seconds(startedAt), place = x(time), label = `${unit} ${number}`, end = place + LETTER * label.length;
-      if (time < from || time > to || place < free || end > width) continue;
+      const time = seconds(startedAt), position = x(time), label = `${unit} ${number}`, end = position + LETTER * label.length;
+      if (time < from || time > to || position < free || end > width) continue;
       svg.append(
-        svgElement("line", { class: "cursor", x1: place, x2: place, y1: AXIS_HEIGHT - 4, y2: height, opacity: 0.5 }),
-        svgElement("text", { x: place, y: 10 }, label),
+        svgElement("line", { class: "cursor", x1: position, x2: position, y1: AXIS_HEIGHT - 4, y2: height, opacity: 0.5 }),
+        svgElement("text", { x: position, y: 10 }, label),
       );
       free = end + 8;
     }

@@ -51,7 +51,7 @@ def test_only_who_needs_the_base_keeps_it(tmp_path: Path) -> None:
     assert rule(tmp_path, Codec.INT8, rule="FedRec").needs_base
 
 
-def test_strides_bound_passes_and_places(tmp_path: Path) -> None:
+def test_strides_bound_passes_and_slots(tmp_path: Path) -> None:
     assert rule(tmp_path).models_per_pass == FUSED
     assert max_slots(spec()) == MAX_SLOTS
     strides = {"rule": "FedStride", "fedStride": {"models": 3}}

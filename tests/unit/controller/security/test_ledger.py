@@ -55,7 +55,7 @@ def test_a_learner_has_one_first_certificate() -> None:
     desk.enrol("k2", now=LIFE)
 
 
-def test_places_are_given_out_in_order_and_run_out() -> None:
+def test_ordinals_are_given_out_in_order_and_run_out() -> None:
     desk = Desk()
     assert [desk.enrol(key, None).ordinal for key in ("k0", "k1", "k0")] == [0, 1, 0]
     for ordinal in (None, 2):
@@ -119,7 +119,7 @@ def test_other_groups_need_no_announcement() -> None:
     assert Desk(pods=True).ledger.enrol("b", None, "", "k", 0.0) == 0
 
 
-def test_revocation_is_for_good_and_opens_the_place_again() -> None:
+def test_revocation_is_for_good_and_opens_the_ordinal_again() -> None:
     desk = Desk()
     lost = desk.enrol("k1")
     desk.keep(desk.ledger.amend({"a": 2}, (), ["a-0"], 10.0))
@@ -127,7 +127,7 @@ def test_revocation_is_for_good_and_opens_the_place_again() -> None:
     for attempt in (lambda: desk.ledger.recognise(lost.serial, "k1", 11.0), lambda: desk.enrol("k2", now=11.0)):
         with pytest.raises(RevokedError):
             attempt()
-    assert desk.ledger.enrol("a", None, "", "k2", 11.0) == 1, "a revoked place is not given out"
+    assert desk.ledger.enrol("a", None, "", "k2", 11.0) == 1, "a revoked ordinal is not given out"
     desk.keep(desk.ledger.amend({"a": 2}, (), [], 12.0))
     desk.enrol("k2", now=13.0)
     with pytest.raises(RevokedError):

@@ -1,4 +1,4 @@
-"""Places of uploads: memory is reused, uploads that are moved to files keep their bytes, and nothing is left behind."""
+"""Slots of uploads: memory is reused, uploads that are moved to files keep their bytes, and nothing is left behind."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from metisfl_controller.aggregation.mapped import MappedFile, is_mapped
 from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.admission import Use
-from metisfl_controller.transfers.staging import Place, StagingPool, remove_left_overs
+from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
 
 NBYTES = 1000
 WAIT_SECONDS = 30.0
@@ -44,23 +44,23 @@ def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(staging, "POLL_SECONDS", 0.005)
 
 
-def request(pool: StagingPool, received: int = 0) -> Place:
+def request(pool: StagingPool, received: int = 0) -> Slot:
     return pool.request(lambda: received)
 
 
-async def admitted(place: Place) -> None:
-    await asyncio.wait_for(asyncio.shield(place.admitted), WAIT_SECONDS)
+async def admitted(slot: Slot) -> None:
+    await asyncio.wait_for(asyncio.shield(slot.admitted), WAIT_SECONDS)
 
 
-async def moved(place: Place) -> None:
+async def moved(slot: Slot) -> None:
     """Once the file is there; its bytes may still be on their way."""
     async with asyncio.timeout(WAIT_SECONDS):
-        while place.in_memory:  # noqa: ASYNC110 - there is no event for it
+        while slot.in_memory:  # noqa: ASYNC110 - there is no event for it
             await asyncio.sleep(0.001)
 
 
-async def write(place: Place, offset: int, data: bytes) -> None:
-    writing = place.write(offset, memoryview(data))
+async def write(slot: Slot, offset: int, data: bytes) -> None:
+    writing = slot.write(offset, memoryview(data))
     if writing is not None:
         await writing
 
@@ -85,7 +85,7 @@ async def test_memory_is_reused_and_others_wait_for_it(make_pool: MakePool) -> N
     pool = make_pool(slots=2)
     first, second, third = (request(pool) for _ in range(3))
     assert (first.in_memory, second.in_memory, third.admitted.done()) == (True, True, False)
-    assert all(place.buffer.ctypes.data % 64 == 0 and place.buffer.size == NBYTES for place in (first, second))
+    assert all(slot.buffer.ctypes.data % 64 == 0 and slot.buffer.size == NBYTES for slot in (first, second))
     buffer = second.buffer
     second.leave()
     second.leave()
@@ -93,15 +93,15 @@ async def test_memory_is_reused_and_others_wait_for_it(make_pool: MakePool) -> N
     assert third.buffer is buffer
 
 
-async def test_no_two_places_in_use_share_bytes(make_pool: MakePool) -> None:
+async def test_no_two_slots_in_use_share_bytes(make_pool: MakePool) -> None:
     pool = make_pool(slots=8)
     for _ in range(2):
-        places = [request(pool) for _ in range(8)]
-        for number, place in enumerate(places):
-            place.buffer[:] = number
-        for number, place in enumerate(places):
-            assert (place.buffer == number).all()
-            place.leave()
+        slots = [request(pool) for _ in range(8)]
+        for number, slot in enumerate(slots):
+            slot.buffer[:] = number
+        for number, slot in enumerate(slots):
+            assert (slot.buffer == number).all()
+            slot.leave()
 
 
 async def test_who_stops_waiting_is_not_let_in(make_pool: MakePool) -> None:
@@ -148,12 +148,12 @@ class SlowFileSystem:
 
 async def test_a_slow_file_system_stops_nobody_else(make_pool: MakePool, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = SlowFileSystem(monkeypatch)
-    place, gone = (request(make_pool(on_disk=True)) for _ in range(2))
+    slot, gone = (request(make_pool(on_disk=True)) for _ in range(2))
     await asyncio.wait_for(asyncio.to_thread(disk.asked.wait), WAIT_SECONDS)
-    assert not place.admitted.done()
+    assert not slot.admitted.done()
     gone.leave()
     disk.go_on.set()
-    await admitted(place)
+    await admitted(slot)
     assert gone.admitted.cancelled()
 
 
@@ -191,12 +191,12 @@ async def test_a_stalled_upload_is_moved_to_a_file(make_pool: MakePool, impatien
 
 async def test_behind_stalled_uploads_everybody_comes_in(make_pool: MakePool, impatient: None) -> None:
     pool = make_pool(slots=2)
-    places = [request(pool) for _ in range(20)]
-    for place in places:
-        await admitted(place)
-    await asyncio.gather(*(place.settled() for place in places))
-    for place in places:
-        place.leave()
+    slots = [request(pool) for _ in range(20)]
+    for slot in slots:
+        await admitted(slot)
+    await asyncio.gather(*(slot.settled() for slot in slots))
+    for slot in slots:
+        slot.leave()
     assert request(pool).in_memory
 
 
@@ -255,16 +255,16 @@ async def test_a_write_that_nobody_waits_for_is_in_place_once_settled(
         really_write(file, offset, data)
 
     monkeypatch.setattr(MappedFile, "write", slowly)
-    place = request(make_pool(on_disk=True))
-    await admitted(place)
-    writing = asyncio.create_task(write(place, 0, b"x" * NBYTES))
+    slot = request(make_pool(on_disk=True))
+    await admitted(slot)
+    writing = asyncio.create_task(write(slot, 0, b"x" * NBYTES))
     await asyncio.sleep(0)
     writing.cancel()
     with pytest.raises(asyncio.CancelledError):
         await writing
     go_on.set()
-    await place.settled()
-    assert place.buffer.tobytes() == b"x" * NBYTES
+    await slot.settled()
+    assert slot.buffer.tobytes() == b"x" * NBYTES
 
 
 async def test_a_chunk_that_came_while_its_upload_was_copied_is_not_lost(
@@ -279,56 +279,56 @@ async def test_a_chunk_that_came_while_its_upload_was_copied_is_not_lost(
 
     monkeypatch.setattr(MappedFile, "write", slowly)
     pool = make_pool()
-    place = request(pool, 600)
-    await write(place, 0, b"x" * 600)
-    place.set_use(Use.BROKEN)
+    slot = request(pool, 600)
+    await write(slot, 0, b"x" * 600)
+    slot.set_use(Use.BROKEN)
     request(pool)
-    await moved(place)
-    writing = asyncio.create_task(write(place, 600, b"y" * 400))
+    await moved(slot)
+    writing = asyncio.create_task(write(slot, 600, b"y" * 400))
     await asyncio.sleep(0.01)
     writing.cancel()
     with pytest.raises(asyncio.CancelledError):
         await writing
     go_on.set()
-    await place.settled()
-    assert place.buffer.tobytes() == b"x" * 600 + b"y" * 400
+    await slot.settled()
+    assert slot.buffer.tobytes() == b"x" * 600 + b"y" * 400
 
 
 async def test_descriptors_of_files_are_given_back(make_pool: MakePool) -> None:
     pool = make_pool(on_disk=True)
     before = open_descriptors()
     for _ in range(50):
-        place = request(pool)
-        await admitted(place)
-        await write(place, 0, b"abc")
-        place.leave()
-    del place
+        slot = request(pool)
+        await admitted(slot)
+        await write(slot, 0, b"abc")
+        slot.leave()
+    del slot
     assert open_descriptors() <= before + 3  # the executor's threads come with none
 
 
 async def test_what_is_kept_is_not_reused(make_pool: MakePool) -> None:
     pool = make_pool()
-    place = request(pool)
-    kept = place.keep()
+    slot = request(pool)
+    kept = slot.keep()
     kept[:] = 7
     request(pool).buffer[:] = 8
     assert (kept == 7).all()
 
 
 async def test_what_was_kept_in_a_file_stays_readable(make_pool: MakePool) -> None:
-    place = request(make_pool(on_disk=True))
-    await admitted(place)
-    await write(place, 0, b"y" * NBYTES)
-    kept = place.keep()
-    del place
+    slot = request(make_pool(on_disk=True))
+    await admitted(slot)
+    await write(slot, 0, b"y" * NBYTES)
+    kept = slot.keep()
+    del slot
     assert kept.tobytes() == b"y" * NBYTES
 
 
 async def test_a_full_disk_is_told_only_when_nobody_could_make_room(make_pool: MakePool, full_disk: None) -> None:
-    place = request(make_pool(on_disk=True))
+    slot = request(make_pool(on_disk=True))
     with pytest.raises(OSError, match="No space left"):
-        await place.admitted
-    assert place.has_left
+        await slot.admitted
+    assert slot.has_left
 
 
 async def test_with_a_full_disk_uploads_wait_for_memory(make_pool: MakePool, full_disk: None, tmp_path: Path) -> None:
@@ -387,9 +387,9 @@ async def test_a_model_that_memory_cannot_hold_goes_to_disk(
         raise MemoryError("Unable to allocate")
 
     monkeypatch.setattr(staging, "aligned_zeros", no_memory)
-    place = request(make_pool())
-    await admitted(place)
-    assert is_mapped(place.buffer)
+    slot = request(make_pool())
+    await admitted(slot)
+    assert is_mapped(slot.buffer)
 
 
 def test_left_overs_of_a_killed_controller_are_removed(tmp_path: Path) -> None:

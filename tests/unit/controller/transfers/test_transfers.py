@@ -33,7 +33,7 @@ from metisfl_controller.aggregation.memory import ModelMemory
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
 from metisfl_controller.transfers.downloads import GlobalModel
-from metisfl_controller.transfers.staging import Place
+from metisfl_controller.transfers.staging import Slot
 from metisfl_controller.transfers.uploads import Upload, Uploads
 
 SMALL = Encoding(Layout.of({"w": np.zeros(5, np.float32)}), Codec.FLOAT32)
@@ -229,7 +229,7 @@ async def test_an_upload_in_pieces(uploads: Uploads) -> None:
         await upload.take(chunk(0))
     await upload.take(chunk(CHUNK_BYTES))
     upload.arriving.finish(FINISH)
-    assert upload.place.buffer.tobytes() == CONTENT
+    assert upload.slot.buffer.tobytes() == CONTENT
     assert uploads.of(TASK) is upload
 
 
@@ -249,8 +249,8 @@ async def test_what_arrives_is_looked_through_at_once(uploads: Uploads, flaw: fl
 
 async def test_what_went_to_disk_is_still_to_be_looked_through(uploads: Uploads) -> None:
     upload = uploads.begin(TASK, header(LARGE), Sections.of(LARGE), "stream")
-    upload.place.file = MappedFile(uploads._memory.directory, LARGE.nbytes)
-    upload.place.buffer = upload.place.file.buffer
+    upload.slot.file = MappedFile(uploads._memory.directory, LARGE.nbytes)
+    upload.slot.buffer = upload.slot.file.buffer
     await upload.take(chunk(0))
     assert not upload.sound
 
@@ -265,19 +265,19 @@ async def test_a_broken_upload_goes_on_where_it_was(uploads: Uploads) -> None:
     assert (again.arriving.received, again.stream, again.report.examples) == (CHUNK_BYTES, "two", 11)
     await again.take(chunk(CHUNK_BYTES))
     again.arriving.finish(FINISH)
-    assert again.place.buffer.tobytes() == CONTENT
+    assert again.slot.buffer.tobytes() == CONTENT
 
 
-async def test_a_place_is_freed_once_however_often_it_is_dropped(uploads: Uploads) -> None:
+async def test_a_slot_is_freed_once_however_often_it_is_dropped(uploads: Uploads) -> None:
     upload = uploads.begin(TASK, header(), Sections.of(SMALL), "one")
-    buffer = upload.place.buffer
+    buffer = upload.slot.buffer
     for _ in range(3):
         uploads.drop(upload)
     other = [
         uploads.begin(TaskId("uid", 1, Kind.TRAIN, 3, f"a-{i}", 1), header(), Sections.of(SMALL), "s") for i in range(2)
     ]
-    assert other[0].place.buffer is buffer
-    assert other[1].place.buffer is not buffer
+    assert other[0].slot.buffer is buffer
+    assert other[1].slot.buffer is not buffer
 
 
 async def test_a_broken_upload_keeps_what_has_arrived_and_one_that_never_came_in_is_gone(tmp_path: Path) -> None:
@@ -287,7 +287,7 @@ async def test_a_broken_upload_keeps_what_has_arrived_and_one_that_never_came_in
     first = uploads.begin(TASK, header(small), Sections.of(small), "one")
     task = TaskId("uid", 1, Kind.TRAIN, 3, "a-1", 1)
     second = uploads.begin(task, header(small), Sections.of(small), "two")
-    assert not second.place.admitted.done()
+    assert not second.slot.admitted.done()
     uploads.leave_to_be_resumed(second)
     uploads.leave_to_be_resumed(first)
     assert uploads.stale(lambda _: False) == [first]
@@ -304,7 +304,7 @@ async def test_an_upload_of_another_layout_replaces_the_other_one(uploads: Uploa
     uploads.drop(old)
     assert uploads.of(INITIALISE) is new
     third = uploads.begin(TASK, header(), Sections.of(SMALL), "three")
-    assert third.place.buffer is not new.place.buffer
+    assert third.slot.buffer is not new.slot.buffer
 
 
 async def test_a_judged_upload_is_not_touched_by_another_stream(uploads: Uploads) -> None:
@@ -403,7 +403,7 @@ async def test_updates_that_are_not_what_was_agreed_on_are_refused(
     with pytest.raises(UploadError, match=complaint):
         uploads.begin(TASK, header(sections=[section(agreed, **changes)], kind=kind), Sections.of(agreed), "stream")
     upload = uploads.begin(TASK, header(agreed, kind=pb.UPLOAD_KIND_UPDATE), Sections.of(agreed), "stream")
-    assert upload.place.buffer.size == agreed.nbytes
+    assert upload.slot.buffer.size == agreed.nbytes
 
 
 @pytest.mark.parametrize(
@@ -428,9 +428,9 @@ def test_hostile_evaluations_are_refused(evaluation: pb.Evaluation) -> None:
 async def test_whatever_arrives_the_buffer_holds_a_prefix_of_the_content(pieces: list[tuple[int, int]]) -> None:
     buffer: Buffer = np.zeros(LARGE.nbytes, np.uint8)
     arriving = Reassembly(LARGE.nbytes)
-    place = Place.__new__(Place)
-    place.file, place.buffer = None, buffer
-    upload = Upload(TASK, Sections.of(LARGE), arriving, place, [Search(LARGE)], pb.TrainingReport())
+    slot = Slot.__new__(Slot)
+    slot.file, slot.buffer = None, buffer
+    upload = Upload(TASK, Sections.of(LARGE), arriving, slot, [Search(LARGE)], pb.TrainingReport())
     for offset, size in pieces:
         data = memoryview(CONTENT)[offset : offset + size] if offset < len(CONTENT) else memoryview(b"?")
         with suppress(FrameError):
@@ -452,13 +452,13 @@ async def test_whole_weights_are_refused_where_updates_were_agreed_on(uploads: U
     )
 
 
-async def test_two_sections_share_a_place_and_resume_in_either(uploads: Uploads) -> None:
+async def test_two_sections_share_a_slot_and_resume_in_either(uploads: Uploads) -> None:
     agreed = Sections.of(LARGE, plain(c=np.zeros(CHUNK_BYTES // 4 + 1, np.float32)))
     announced = {"sections": agreed.announce()}
     contents = [np.random.default_rng(size).bytes(size) for size in agreed.sizes]
     for number in range(3):
         upload = uploads.begin(TASK, header(LARGE, **announced), agreed, f"stream {number}")
-        await upload.place.admitted
+        await upload.slot.admitted
         offsets = list(upload.arriving.offsets)
         assert offsets == [[0, 0], [CHUNK_BYTES, 0], [agreed.sizes[0], CHUNK_BYTES]][number]
         chunks = [
@@ -473,7 +473,7 @@ async def test_two_sections_share_a_place_and_resume_in_either(uploads: Uploads)
     upload.arriving.finish(
         model_pb2.Finish(section_checksums=[frames.section_checksum(memoryview(content)) for content in contents])
     )
-    parts = [part for _, _, part in agreed.of_place(upload.place.buffer)]
+    parts = [part for _, _, part in agreed.split(upload.slot.buffer)]
     assert [part.tobytes() for part in parts] == contents
 
 

@@ -25,7 +25,7 @@ LIFE = timedelta(hours=3)
 
 
 class Controller:
-    """Signs what it is asked to, for place 4 unless told otherwise; may lose its answers."""
+    """Signs what it is asked to, for ordinal 4 unless told otherwise; may lose its answers."""
 
     def __init__(self, folder: CertificateFolder) -> None:
         files = folder.controller
@@ -76,7 +76,7 @@ async def test_a_certificate_is_kept_for_the_next_start_and_for_nobody_else(
     assert again.certified.identity == LearnerIdentity(UID, "a", 4)
     (kept,) = (tmp_path / "state" / "tls").iterdir()
     assert stat.S_IMODE(kept.stat().st_mode) == 0o600
-    assert not certificates(ordinal=0).usable(), "another place's certificate is not ours"
+    assert not certificates(ordinal=0).usable(), "another ordinal's certificate is not ours"
 
 
 async def test_an_enrolment_whose_answer_was_lost_is_repeated_with_its_key(

@@ -91,7 +91,7 @@ async def test_a_download_that_broke_goes_on_where_it_was() -> None:
     assert download.arriving.received == CHUNK_BYTES
     call = FakeCall([message(header()), *chunks(CHUNK_BYTES), message(finish=FINISH)])
     await receive(call, LEASE, download)
-    assert bytes(download.place.data) == bytes(CONTENT)
+    assert bytes(download.buffer.data) == bytes(CONTENT)
     (request,) = call.requests
     assert (request.lease_id, request.model_version, list(request.offsets)) == (LEASE, 3, [CHUNK_BYTES])
 
@@ -146,7 +146,7 @@ async def test_wrong_checksum_starts_over() -> None:
         await receive(FakeCall([message(header()), *chunks(), wrong]), LEASE, download)
     assert download.arriving.received == 0
     await receive(FakeCall([message(header()), *chunks(), message(finish=FINISH)]), LEASE, download)
-    assert bytes(download.place.data) == bytes(CONTENT)
+    assert bytes(download.buffer.data) == bytes(CONTENT)
 
 
 def test_other_version_codec_or_size_is_refused() -> None:
@@ -257,7 +257,7 @@ async def test_a_refusal_stays_one_whenever_it_comes() -> None:
     assert error.value.code() is grpc.StatusCode.PERMISSION_DENIED
 
 
-async def test_a_stream_that_ended_with_its_transfer_takes_no_other_s_place() -> None:
+async def test_a_stream_that_ended_with_its_transfer_does_not_replace_another_stream() -> None:
     streams = Streams()
 
     async def last(call: FakeCall) -> None:

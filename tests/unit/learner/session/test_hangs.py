@@ -75,7 +75,7 @@ async def test_code_that_has_not_returned_by_then_hangs(watch: HangWatch) -> Non
         await asyncio.wait_for(watch.run(), 10)
 
 
-async def test_a_slow_constructor_is_told_with_the_place_where_it_is(
+async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(hangs, "SLOW_SECONDS", 0.05)

@@ -47,14 +47,14 @@ def scaffold(codec: Codec = Codec.FLOAT32) -> Scaffold:
 def upload(
     change: dict[str, Any], learner: str, weight: float, stamp: Stamp, model: dict[str, Any] | None = None
 ) -> Staged:
-    """A place with both sections."""
+    """A slot with both sections."""
     sections = sections_of()
-    place = aligned_zeros(sections.nbytes)
-    (_, _, whole), (_, _, control) = sections.of_place(place)
+    slot = aligned_zeros(sections.nbytes)
+    (_, _, whole), (_, _, control) = sections.split(slot)
     LAYOUT.pack(model or ARRAYS, whole)
     CONTROL.pack({**change, STAMP: np.zeros(3, np.int64)}, control)
     stamp.write(CONTROL, control)
-    return Staged(place, weight, learner)
+    return Staged(slot, weight, learner)
 
 
 def random_change(rng: np.random.Generator) -> dict[str, Any]:
@@ -128,18 +128,18 @@ def test_the_model_is_what_fedavg_makes_of_it(codec: Codec) -> None:
     rng = np.random.default_rng(4)
     sections, base = sections_of(codec), LAYOUT.pack(ARRAYS)
     rule, alone = scaffold(codec), FedAvg(sections.model)
-    places = []
+    slots = []
     for number in range(3):
         model = LAYOUT.pack({n: rng.standard_normal(a.shape).astype(a.dtype) for n, a in ARRAYS.items()})
-        place = aligned_zeros(sections.nbytes)
-        (_, encoding, first), (_, _, control) = sections.of_place(place)
+        slot = aligned_zeros(sections.nbytes)
+        (_, encoding, first), (_, _, control) = sections.split(slot)
         encoding.encode(model, first, base=base if encoding.updates else None)
         Stamp(1, 0, 1).write(CONTROL, control)
-        places.append(Staged(place, float(number + 1), f"a-{number}"))
+        slots.append(Staged(slot, float(number + 1), f"a-{number}"))
     for each in (rule, alone):
         each.reset()
-        each.fold(places[:1], base)
-    assert rule.finish(base, places[1:]).tobytes() == alone.finish(base, places[1:]).tobytes()
+        each.fold(slots[:1], base)
+    assert rule.finish(base, slots[1:]).tobytes() == alone.finish(base, slots[1:]).tobytes()
 
 
 @pytest.mark.parametrize(
