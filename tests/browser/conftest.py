@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,8 @@ import pytest
 from selenium.webdriver import Chrome
 from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
+
+from tests.waiting import eventually
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
@@ -53,13 +54,7 @@ class Browser:
 
     def until(self, condition: Callable[[], Any], what: str, seconds: float = 20.0) -> Any:
         """The first true value of `condition`."""
-        deadline = time.monotonic() + seconds
-        while not (found := condition()):
-            assert time.monotonic() < deadline, (
-                f"not within {seconds} s: {what}; the page says: {self.text('body')[:2000]}"
-            )
-            time.sleep(0.05)
-        return found
+        return eventually(condition, what, seconds, state=lambda: f"the page says: {self.text('body')[:2000]}")
 
     def requested(self) -> list[str]:
         """Every address asked for since the last call."""

@@ -16,8 +16,9 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.browser.conftest import Browser
 from tests.browser.relay import Relay
-from tests.integration.local.runs import Run, Starter, eventually
+from tests.integration.local.runs import Run, Starter
 from tests.kernels import compile_once
+from tests.waiting import eventually
 
 MARKUP = "<img src=x onerror=alert(1)>"
 FEDERATION = f"""

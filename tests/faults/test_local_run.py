@@ -16,8 +16,9 @@ from metisfl.local.session import Limits
 from tests.faults.disk import Disk
 from tests.integration.controller.conftest import START_SECONDS
 from tests.integration.local import line_learner
-from tests.integration.local.runs import REAL_FEDERATION, Starter, eventually
+from tests.integration.local.runs import REAL_FEDERATION, Starter
 from tests.integration.local.test_limits import Notes, run_with
+from tests.waiting import eventually
 
 
 @pytest.fixture

@@ -22,6 +22,7 @@ from kubernetes import config
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
 from metisfl.cluster.access import Cluster
+from tests.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]
 RELEASE, RELEASE_NAMESPACE = "metisfl", "metisfl-system"
@@ -91,14 +92,7 @@ class Lab:
 
     def until(self, what: str, probe: Callable[[], Any], seconds: float = 120) -> Any:
         """The first truthy answer; fails with the state of the namespace when there is none in time."""
-        end = time.monotonic() + seconds
-        while True:
-            answer = probe()
-            if answer:
-                return answer
-            if time.monotonic() > end:
-                pytest.fail(f"{what}: not within {seconds:.0f} s\n{self._state()}", pytrace=False)
-            time.sleep(0.5)
+        return eventually(probe, what, seconds, pause=0.5, state=self._state)
 
     def until_complete(self, name: str, seconds: float = 180) -> dict[str, Any]:
         self.until(f"{name} is complete", lambda: self.condition(name, "Complete")[0] == "True", seconds)

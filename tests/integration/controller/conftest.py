@@ -30,6 +30,7 @@ from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
 from tests.kernels import compile_once
+from tests.waiting import until
 
 # Before anything imports Numba; the controller keeps its kernels in the same folder.
 compile_once()
@@ -55,14 +56,6 @@ def federation(**spec: Any) -> dict[str, Any]:
             **spec,
         },
     }
-
-
-async def until(condition: Callable[[], Any], seconds: float = WAIT_SECONDS) -> Any:
-    """The first true value of a condition."""
-    async with asyncio.timeout(seconds):
-        while not (value := condition()):  # noqa: ASYNC110 - files and processes tell nobody
-            await asyncio.sleep(0.01)
-        return value
 
 
 # ---- learners
@@ -343,10 +336,7 @@ class Table:
         return (await self.get("/v1/federation")).json()
 
     async def until_status(self, condition: Callable[[dict[str, Any]], Any]) -> dict[str, Any]:
-        async with asyncio.timeout(WAIT_SECONDS):
-            while not condition(status := await self.status()):  # noqa: ASYNC110 - REST is polled
-                await asyncio.sleep(0.02)
-            return status
+        return await until(self.status, WAIT_SECONDS, accept=condition)
 
     async def close(self) -> None:
         for channel in self.channels:

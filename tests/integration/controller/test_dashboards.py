@@ -16,8 +16,8 @@ import pytest
 from prometheus_client import CollectorRegistry, start_http_server
 
 from metisfl_operator.metrics import OperatorMetrics
-from tests.integration.controller.conftest import until
 from tests.prometheus import Prometheus, prometheus
+from tests.waiting import until
 
 START_SECONDS = 30.0
 """Prometheus starts in a second on a quiet machine."""

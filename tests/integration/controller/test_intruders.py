@@ -39,6 +39,7 @@ from tests.integration.controller.test_security import (
     refused,
     secured,  # noqa: F401 - a fixture
 )
+from tests.waiting import until
 
 DAY, HOUR = timedelta(days=1), timedelta(hours=1)
 
@@ -153,8 +154,7 @@ async def test_a_revocation_that_cannot_be_kept_stops_the_controller(
                 await site.enrol(1)
             edit(tmp_path, security={"tls": {"mode": "Auto"}, "revoked": ["a-0"]})
             with suppress(httpx.HTTPError):
-                while await site.table.status():  # noqa: ASYNC110 - REST is polled
-                    await asyncio.sleep(0.05)
+                await until(site.table.status, accept=lambda status: not status)
 
     with pytest.raises(StateError, match="no such table"):
         await asyncio.wait_for(runs(), SECONDS)

@@ -33,6 +33,7 @@ from metisfl_bench.isolation import memory_cgroup
 from metisfl_bench.processes import BenchError
 from metisfl_controller.server.call_limits import MAX_CALLS, MAX_ENROLMENTS
 from tests.integration.controller.conftest import MODEL, ControllerProcess, Player, Table
+from tests.waiting import until
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}], "termination": {"maxRounds": 3}}
 FILES = 256
@@ -81,9 +82,7 @@ async def test_idle_connections_leave_files_to_learners_state_and_rest(
                 stack.enter_context(socket.create_connection((host, int(port)), 5))
     await train(table, player)
     # Whoever sends no request is hung up on.
-    async with asyncio.timeout(30):
-        while (status := await answer(table)) is None:  # noqa: ASYNC110 - the server tells nobody
-            await asyncio.sleep(0.1)
+    status = await until(lambda: answer(table))
     assert status["committedRounds"] == 3
 
 

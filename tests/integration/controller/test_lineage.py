@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from tests.integration.controller.conftest import MODEL, until
+from tests.integration.controller.conftest import MODEL
+from tests.waiting import until
 
 
 async def play(table: Any, players: list[Any], tasks: list[Any], rounds: int) -> None:

@@ -16,6 +16,7 @@ from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.conductor.served_versions import ServedVersions
 from metisfl_controller.state.store import Store
+from tests.waiting import until
 
 Scenes = Callable[..., Any]
 
@@ -52,9 +53,7 @@ async def w(player: Any, version: int) -> float:
 async def received(table: Any, nbytes: int) -> None:
     """So many bytes of uploads have arrived."""
     pattern = r'metisfl_transfer_bytes_total{direction="received",federation="test"} (\S+)'
-    async with asyncio.timeout(30):
-        while float(re.findall(pattern, (await table.get("/metrics")).text)[0]) < nbytes:  # noqa: ASYNC110 - REST is polled
-            await asyncio.sleep(0.02)
+    await until(lambda: table.get("/metrics"), accept=lambda page: float(re.findall(pattern, page.text)[0]) >= nbytes)
 
 
 @pytest.fixture

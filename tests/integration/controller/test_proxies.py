@@ -9,7 +9,6 @@ import os
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +20,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from tests.faults.federation import Proxy
 from tests.faults.run import play
 from tests.faults.scenario import Fault, Kind, Moment, Scenario
+from tests.waiting import eventually
 
 START_SECONDS = 20.0
 
@@ -112,11 +112,8 @@ def start(tmp_path: Path) -> Iterator[Callable[[Callable[[Path, int, str], list[
             [port] = free_ports(1)
             with (folder / "log").open("wb") as log:
                 started.append(subprocess.Popen(prepared(folder, port, target), stdout=log, stderr=log))
-            deadline = time.monotonic() + START_SECONDS
-            while not _answers(port):
-                assert started[0].poll() is None, (folder / "log").read_text()
-                assert time.monotonic() < deadline, "the proxy does not listen"
-                time.sleep(0.02)
+            eventually(lambda: started[0].poll() is not None or _answers(port), "the proxy listens", START_SECONDS)
+            assert started[0].poll() is None, (folder / "log").read_text()
             return f"127.0.0.1:{port}"
 
         return proxy

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -11,7 +10,8 @@ import pytest
 import safetensors.numpy
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from tests.integration.controller.conftest import MODEL, WAIT_SECONDS
+from tests.integration.controller.conftest import MODEL
+from tests.waiting import until
 
 GROUP = {"parent": {"federation": "whole", "group": "north"}}
 TRAINING = {"round": 7, "epochs": 3, "batchSize": 16, "learningRate": 1e-05, "proximalMu": 0.5, "seed": 99}
@@ -28,10 +28,7 @@ def drawn(rng: np.random.Generator) -> dict[str, np.ndarray]:
 
 
 async def until_ended(table: Any) -> dict[str, Any]:
-    async with asyncio.timeout(WAIT_SECONDS):
-        while not (found := (await table.get("/v1/rounds/requested")).json())["ended"]:  # noqa: ASYNC110 - REST is polled
-            await asyncio.sleep(0.02)
-        return found
+    return (await until(lambda: table.get("/v1/rounds/requested"), accept=lambda page: page.json()["ended"])).json()
 
 
 async def enter(table: Any, *names: str) -> list[Any]:

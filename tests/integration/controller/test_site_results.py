@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any
 
 import httpx
 
-from tests.integration.controller.conftest import WAIT_SECONDS
 from tests.integration.controller.test_rest import events
+from tests.waiting import until
 
 SECRET = 0.73125
 """Of the learner that shares nothing; no other number looks like it."""
@@ -62,7 +61,4 @@ async def test_versions_are_read_in_pages(training: Callable[..., Any]) -> None:
 
 async def until_there(table: Any, count: int) -> list[dict[str, Any]]:
     """`GET /v1/evaluations`, once it has so many entries."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while len(found := (await table.get("/v1/evaluations")).json()) < count:  # noqa: ASYNC110 - REST is polled
-            await asyncio.sleep(0.01)
-        return found
+    return (await until(lambda: table.get("/v1/evaluations"), accept=lambda page: len(page.json()) >= count)).json()

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.sites.bundle import BundleSpec, make_bundle, write_bundle
-from tests.integration.controller.conftest import until
 from tests.integration.controller.proxy import Proxy, proxying
+from tests.waiting import until
 
 SITE: dict[str, Any] = {
     "learner": {"entrypoint": "metisfl_learner.examples.breast_cancer:BreastCancerLearner"},

@@ -14,7 +14,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire import frames
 from metisfl.wire.codecs import Codec
 from metisfl.wire.limits import CHUNK_BYTES
-from tests.integration.controller.conftest import Player, until
+from tests.integration.controller.conftest import Player
+from tests.waiting import until
 
 ELEMENTS = 400_000
 NOISE = np.random.default_rng(5).normal(size=(2, ELEMENTS)).astype(np.float32)

@@ -14,6 +14,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.exits import ExitCode, FatalError
+from tests.waiting import until
 
 HANGING = """
 import ctypes, pathlib, threading
@@ -72,9 +73,7 @@ async def test_code_that_ignores_its_cancellation_ends_the_learner_with_the_loca
     controller.serve(0, {"w": np.zeros(4, np.float32)})
     process = launch(controller.address, "mine:Mine", HANGING)
     controller.tasks.put_nowait(order(kind))
-    async with asyncio.timeout(30):
-        while not (tmp_path / "hanging").exists():  # noqa: ASYNC110 - files tell nobody
-            await asyncio.sleep(0.01)
+    await until(lambda: (tmp_path / "hanging").exists(), 30)
     assert all(beat.activity != pb.ACTIVITY_UNRESPONSIVE for beat in controller.heartbeats)
     controller.tasks.put_nowait(order(pb.TASK_KIND_DISCARD))
     controller.tasks.put_nowait(order(pb.TASK_KIND_TRAIN, "next"))

@@ -19,7 +19,8 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
-from tests.integration.local.runs import REAL_FEDERATION, Starter, eventually, processes_of
+from tests.integration.local.runs import REAL_FEDERATION, Starter, processes_of
+from tests.waiting import eventually
 
 Arrays = Mapping[str, np.ndarray]
 

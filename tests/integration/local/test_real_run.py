@@ -27,7 +27,8 @@ from metisfl.local.results.record import RunRecord
 from metisfl.spec import load_federation
 from metisfl.wire.layout import Layout
 from metisfl_controller.state.store import Store
-from tests.integration.local.runs import Run, Starter, eventually, processes_of
+from tests.integration.local.runs import Run, Starter, processes_of
+from tests.waiting import eventually
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from tests.integration.controller.proxy import proxying
+from tests.waiting import until
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "breast-cancer" / "federation.yaml"
 METISFL = (sys.executable, "-m", "metisfl")
@@ -33,9 +34,7 @@ async def test_a_site_joins_a_local_run_with_its_bundle(mode: str, tmp_path: Pat
     options = ("--output", str(output), "--no-progress", "--json")
     run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
     try:
-        async with asyncio.timeout(100):
-            while not bundle.exists() and run.returncode is None:  # noqa: ASYNC110 - a file tells nobody
-                await asyncio.sleep(0.05)
+        await until(lambda: bundle.exists() or run.returncode is not None, 100)
         assert bundle.exists(), await run.communicate()
         assert bundle.stat().st_mode & 0o777 == 0o600
         async with proxying() as proxy:

@@ -12,7 +12,8 @@ import pytest
 
 from metisfl.host.platforms import usable_processors
 from metisfl.local.results.record import RunRecord
-from tests.integration.local.runs import Run, Starter, alive, eventually, report_data
+from tests.integration.local.runs import Run, Starter, alive, report_data
+from tests.waiting import eventually
 
 SLOW = {"round_seconds": 0.3}
 

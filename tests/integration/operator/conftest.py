@@ -13,7 +13,6 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 import uuid
@@ -33,6 +32,7 @@ from metisfl_operator.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import NetworkSettings, Settings
 from tests.integration.operator.world import Controller, World
+from tests.waiting import eventually
 
 BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS", "/var/tmp/metisfl-cluster/bin"))
 TOKEN = "admin-token"
@@ -71,18 +71,6 @@ def free_port() -> int:
         listener.bind(("127.0.0.1", 0))
         port: int = listener.getsockname()[1]
         return port
-
-
-def eventually(what: str, probe: Callable[[], Any], seconds: float = 30, pause: float = 0.1) -> Any:
-    """The first truthy answer of `probe`; fails the test when there is none in time."""
-    end = time.monotonic() + seconds
-    while True:
-        answer = probe()
-        if answer:
-            return answer
-        if time.monotonic() > end:
-            pytest.fail(f"{what}: not within {seconds} s; last answer: {answer!r}")
-        time.sleep(pause)
 
 
 class RefusedError(Exception):
@@ -198,14 +186,14 @@ def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
             "--authorization-mode=RBAC", "--service-cluster-ip-range=10.97.0.0/16",
             f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
         )  # fmt: skip
-        eventually("the API server is ready", server.ready, 60)
+        eventually(server.ready, "the API server is ready", 60)
         processes.start(
             "controller-manager", manager, f"--kubeconfig={server.kubeconfig}", "--leader-elect=false",
             f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0",
             f"--service-account-private-key-file={home / 'sa.key'}", *(["--port=0"] if server.minor < 24 else []),
         )  # fmt: skip
         install(server, crd(rules=server.minor >= 25))
-        eventually("the default service account", lambda: _exists(server, "serviceaccounts/default"))
+        eventually(lambda: _exists(server, "serviceaccounts/default"), "the default service account")
         yield server
     finally:
         processes.stop()
@@ -253,7 +241,7 @@ def _replace_type(server: Server, *, with_rules: bool) -> None:
             return error.code == 422
         return False
 
-    eventually(f"rules are {'judged' if with_rules else 'ignored'}", lambda: is_refused() == with_rules)
+    eventually(lambda: is_refused() == with_rules, f"rules are {'judged' if with_rules else 'ignored'}")
 
 
 def install(server: Server, definition: dict[str, Any]) -> None:
@@ -272,8 +260,8 @@ def install(server: Server, definition: dict[str, Any]) -> None:
             return False
         return True
 
-    eventually(f"CRD {name} is established", established)
-    eventually(f"{name} are served", served)
+    eventually(established, f"CRD {name} is established")
+    eventually(served, f"{name} are served")
 
 
 def _exists(server: Server, path: str) -> bool:
@@ -383,13 +371,9 @@ class Namespace:
     def pod_runs(self, name: str) -> None:
         self.pod_says(name, state={"running": {"startedAt": "2024-05-01T10:00:00Z"}})
 
-    @staticmethod
-    def eventually(what: str, probe: Callable[[], Any], seconds: float = 30) -> Any:
-        return eventually(what, probe, seconds)
-
     def pods(self, *names: str) -> None:
         """Wait until these pods, and no others, are there."""
-        eventually(f"pods {sorted(names)}", lambda: self.names("pods") == sorted(names))
+        eventually(lambda: self.names("pods") == sorted(names), f"pods {sorted(names)}")
 
 
 @pytest.fixture(name="free_port")
@@ -402,7 +386,7 @@ def namespace(control_plane: Server, request: pytest.FixtureRequest) -> Iterator
     name = f"t-{uuid.uuid4().hex[:8]}"
     control_plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
     made = Namespace(control_plane, name)
-    eventually("the default service account", lambda: made.find("serviceaccounts", "default"))
+    eventually(lambda: made.find("serviceaccounts", "default"), "the default service account")
     yield made
     control_plane.request("DELETE", f"/api/v1/namespaces/{name}")
 

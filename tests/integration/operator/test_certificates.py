@@ -10,8 +10,9 @@ from metisfl.tls.authority import issue_server, make_client_issuer, make_root, n
 from metisfl.tls.names import server_name
 from metisfl.tls.pem import KeyPair, certificates_pem, key_pem, pair, read_certificates
 from metisfl_operator import names
-from tests.integration.operator.conftest import RefusedError, eventually
+from tests.integration.operator.conftest import RefusedError
 from tests.integration.operator.world import World
+from tests.waiting import eventually
 
 AUTO: dict[str, Any] = {"tls": {"mode": "Auto", "certificateSeconds": 3 * 86_400}}
 
@@ -99,7 +100,7 @@ def test_certificates_of_cert_manager_are_asked_for_and_waited_for(world: World,
     control_plane.request("POST", definitions, CERTIFICATES)
     try:
         path = f"/apis/cert-manager.io/v1/namespaces/{world.space.name}/certificates"
-        eventually("Certificates are served", lambda: _answers(control_plane, path))
+        eventually(lambda: _answers(control_plane, path), "Certificates are served")
         tls = {"mode": "CertManager", "certManager": {"issuerRef": {"name": "company-ca"}}}
         world.federate(security={"tls": tls})
         world.reconcile()
@@ -126,7 +127,7 @@ def test_certificates_of_cert_manager_are_asked_for_and_waited_for(world: World,
         world.space.delete("federations", "demo")
         issued = {"demo-controller-tls", "demo-client-issuer"}
         # Kubernetes looks for new kinds of owners every 30 s only.
-        eventually("its Secrets are gone", lambda: not issued & set(world.space.names("secrets")), seconds=100)
+        eventually(lambda: not issued & set(world.space.names("secrets")), "its Secrets are gone", seconds=100)
     finally:
         control_plane.request("DELETE", f"{definitions}/certificates.cert-manager.io")
 

@@ -11,6 +11,7 @@ from metisfl_operator.kube import KubeClient
 from metisfl_operator.resources.volume import canonical
 from tests.integration.operator.conftest import RefusedError
 from tests.integration.operator.world import PODS, World
+from tests.waiting import eventually
 
 GROUPS: list[dict[str, Any]] = [{"name": "b"}, {"name": "a", "replicas": 2, "storage": {"size": "1024Mi"}}]
 CLAIM = "metisfl-state-demo-a-0"
@@ -43,7 +44,7 @@ def test_nobody_elses_volume_is_mounted(world: World, claim: str, held: str) -> 
     del others[held]
     assert world.replicas() == others
     world.space.delete("persistentvolumeclaims", claim)
-    world.space.eventually("the claim is gone", lambda: world.space.find("persistentvolumeclaims", claim) is None)
+    eventually(lambda: world.space.find("persistentvolumeclaims", claim) is None, "the claim is gone")
     again(world)
     assert world.replicas() == {"demo-a": 2, "demo-b": 1, "demo-controller": 1}
     assert owners(world, claim) == [world.controller.uid]
@@ -55,7 +56,7 @@ def test_a_federation_that_is_made_again_waits_for_the_claims_of_the_old_one(wor
     world.space.pods(*PODS)
     world.space.patch("persistentvolumeclaims", CLAIM, {"metadata": {"finalizers": ["example.test/hold"]}})
     world.space.delete("federations", "demo")
-    world.space.eventually("its workloads are gone", lambda: world.space.names("statefulsets") == [])
+    eventually(lambda: world.space.names("statefulsets") == [], "its workloads are gone")
     for pod in PODS:
         # There is no kubelet to end them; those that no node has taken may be gone already.
         with suppress(RefusedError):
@@ -65,7 +66,7 @@ def test_a_federation_that_is_made_again_waits_for_the_claims_of_the_old_one(wor
     assert world.condition("Progressing")[1] == "WaitingForCleanup"
     assert "demo-a" not in world.replicas()
     world.space.patch("persistentvolumeclaims", CLAIM, {"metadata": {"finalizers": None}})
-    world.space.eventually("the old claim is gone", lambda: world.space.find("persistentvolumeclaims", CLAIM) is None)
+    eventually(lambda: world.space.find("persistentvolumeclaims", CLAIM) is None, "the old claim is gone")
     again(world)
     assert owners(world, CLAIM) == [world.controller.uid]
     assert world.replicas()["demo-a"] == 2
@@ -77,7 +78,7 @@ def test_a_refused_claim_holds_up_new_learners_and_leaves_those_that_run(world: 
     world.space.create("resourcequotas", quota)
     full = {"hard": {"persistentvolumeclaims": "0"}, "used": {"persistentvolumeclaims": "0"}}
     world.space.patch("resourcequotas", "none", {"status": full}, "status")
-    world.space.eventually("the quota is in force", lambda: not claimable(world))
+    eventually(lambda: not claimable(world), "the quota is in force")
     running = {pod: world.space.get("pods", pod)["metadata"]["uid"] for pod in PODS}
     world.edit(learnerGroups=[GROUPS[0], {**GROUPS[1], "replicas": 3}])
     again(world)
@@ -92,7 +93,7 @@ def test_a_refused_claim_holds_up_new_learners_and_leaves_those_that_run(world: 
     assert set(world.replicas().values()) == {0}
     world.edit(suspend=False)
     world.space.delete("resourcequotas", "none")
-    world.space.eventually("the quota is lifted", lambda: claimable(world))
+    eventually(lambda: claimable(world), "the quota is lifted")
     again(world)
     assert world.replicas()["demo-a"] == 3
     assert owners(world, "metisfl-state-demo-a-2") == [world.controller.uid]
@@ -126,7 +127,7 @@ def test_a_volume_that_was_enlarged_stays_so(world: World, claim: str, monkeypat
     world.space.patch("persistentvolumeclaims", claim, {"status": {"phase": "Bound"}}, "status")
     larger = {"spec": {"resources": {"requests": {"storage": "5Gi"}}}}
     # The server's own admission has to have heard of the class first.
-    world.space.eventually("the volume grows", lambda: grown(world, claim, larger))
+    eventually(lambda: grown(world, claim, larger), "the volume grows")
     again(world)
     assert world.condition("Progressing")[1] == "WaitingForController"
     requests = world.space.get("persistentvolumeclaims", claim)["spec"]["resources"]["requests"]
@@ -161,7 +162,7 @@ def test_a_group_that_comes_back_finds_its_volumes_as_they_were(world: World) ->
     world.space.patch("persistentvolumeclaims", CLAIM, {"spec": {"volumeName": "pv-1"}})
     world.edit(learnerGroups=[{"name": "b"}])
     again(world)
-    world.space.eventually("the group is gone", lambda: "demo-a" not in world.replicas())
+    eventually(lambda: "demo-a" not in world.replicas(), "the group is gone")
     other = {"size": "512Mi", "storageClassName": "slow"}
     world.edit(learnerGroups=[{"name": "a", "storage": other}, {"name": "b"}])
     again(world)
@@ -202,7 +203,7 @@ def test_a_wrong_storage_class_is_corrected_while_nothing_is_stored(world: World
     assert world.condition("Progressing")[1] == "VolumeUnavailable", "told until it is done"
     for each in ("demo-controller", CLAIM, "metisfl-state-demo-a-1"):
         world.space.delete("persistentvolumeclaims", each)
-    world.space.eventually("the claims are gone", lambda: world.space.names("persistentvolumeclaims") == [])
+    eventually(lambda: world.space.names("persistentvolumeclaims") == [], "the claims are gone")
     again(world)
     assert world.space.get("persistentvolumeclaims", claim)["spec"]["storageClassName"] == "fast"
     assert world.condition("Progressing")[:2] == ("True", "WaitingForController")

@@ -13,9 +13,9 @@ import pytest
 
 from metisfl.api import FederationState
 from metisfl.sites.bundle import read_bundle
-from tests.integration.operator.conftest import eventually
 from tests.integration.operator.world import FEDERATION, World
 from tests.unit.archive.test_archive import archive
+from tests.waiting import eventually
 
 Metisfl = Callable[..., str]
 
@@ -98,5 +98,5 @@ def test_a_restore_that_fails_leaves_nothing(world: World, metisfl: Metisfl, tmp
     (tmp_path / "demo.tar").write_bytes(archive())
     message = metisfl("restore", "demo.tar", "--claim", "restored", "--timeout", "2")
     assert "pod 'restored-restore' was not ready within 2 s" in message
-    eventually("the claim is gone", lambda: "restored" not in world.space.names("persistentvolumeclaims"))
-    eventually("the pod is gone", lambda: "restored-restore" not in world.space.names("pods"))
+    eventually(lambda: "restored" not in world.space.names("persistentvolumeclaims"), "the claim is gone")
+    eventually(lambda: "restored-restore" not in world.space.names("pods"), "the pod is gone")

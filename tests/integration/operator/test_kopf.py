@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from tests.waiting import eventually
+
 FEDERATION: dict[str, Any] = {
     "apiVersion": "metisfl.dev/v1alpha1",
     "kind": "Federation",
@@ -25,7 +27,7 @@ WORKLOADS = ["demo-a", "demo-b", "demo-controller"]
 
 
 def wait_for_workloads(space: Any) -> None:
-    space.eventually("the workloads", lambda: space.names("statefulsets") == WORKLOADS)
+    eventually(lambda: space.names("statefulsets") == WORKLOADS, "the workloads")
 
 
 def condition(space: Any, kind: str) -> tuple[str, str]:
@@ -40,7 +42,7 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         wait_for_workloads(namespace)
 
         # Timers, daemons and mandatory delete handlers would leave a finalizer that blocks namespaces for ever.
-        made = namespace.eventually("kopf's own note", lambda: _handled(namespace))
+        made = eventually(lambda: _handled(namespace), "kopf's own note")
         assert made["metadata"].get("finalizers", []) == []
         notes = made["metadata"]["annotations"]
         assert [key for key in notes if not key.startswith("metisfl.dev/")] == []
@@ -48,48 +50,46 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         # A deleted child and an edited one are repaired because their events arrive.
         first = namespace.get("statefulsets", "demo-a")["metadata"]["uid"]
         namespace.delete("statefulsets", "demo-a")
-        namespace.eventually("a new StatefulSet", lambda: _uid(namespace, "demo-a") not in (None, first))
+        eventually(lambda: _uid(namespace, "demo-a") not in (None, first), "a new StatefulSet")
         namespace.patch("services", "demo-controller", {"spec": {"selector": {"metisfl.dev/federation": "x"}}})
-        namespace.eventually("the repaired Service", lambda: _selects(namespace, "demo"))
+        eventually(lambda: _selects(namespace, "demo"), "the repaired Service")
 
         # A change of the spec is followed.
         namespace.patch("federations", "demo", {"spec": {"suspend": True}})
-        namespace.eventually("zero replicas", lambda: _replicas(namespace) == {0})
-        namespace.eventually("the condition", lambda: condition(namespace, "Suspended") == ("True", "Suspended"))
+        eventually(lambda: _replicas(namespace) == {0}, "zero replicas")
+        eventually(lambda: condition(namespace, "Suspended") == ("True", "Suspended"), "the condition")
 
         with urllib.request.urlopen(health, timeout=20) as answer:
             assert json.loads(answer.read()) == {"watchLagSeconds": 0.0}
-        namespace.eventually(
-            "the metric", lambda: 'metisfl_operator_federations{state="suspended"} 1.0' in _read(metrics)
-        )
+        eventually(lambda: 'metisfl_operator_federations{state="suspended"} 1.0' in _read(metrics), "the metric")
         assert 'metisfl_operator_reconciles_total{result="error"} 0.0' in _read(metrics)
 
         namespace.delete("federations", "demo")
         for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
-            namespace.eventually(f"no {kind}", lambda kind=kind: not _ours(namespace, kind))
+            eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}")
 
 
 def test_deletion_needs_no_operator(operator: Any, namespace: Any) -> None:
     with operator(namespace.name):
         namespace.create("federations", FEDERATION)
         wait_for_workloads(namespace)
-        namespace.eventually("kopf's own note", lambda: _handled(namespace))
+        eventually(lambda: _handled(namespace), "kopf's own note")
     namespace.delete("federations", "demo")
     assert namespace.find("federations", "demo") is None
     for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
-        namespace.eventually(f"no {kind}", lambda kind=kind: not _ours(namespace, kind))
+        eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}")
 
 
 def test_what_happened_while_the_operator_was_down_is_caught_up(operator: Any, namespace: Any) -> None:
     namespace.create("federations", FEDERATION)
     with operator(namespace.name):
         wait_for_workloads(namespace)
-        namespace.eventually("kopf's own note", lambda: _handled(namespace))
+        eventually(lambda: _handled(namespace), "kopf's own note")
     namespace.delete("statefulsets", "demo-b")
     namespace.patch("federations", "demo", {"spec": {"suspend": True}})
     with operator(namespace.name):
         wait_for_workloads(namespace)
-        namespace.eventually("zero replicas", lambda: _replicas(namespace) == {0})
+        eventually(lambda: _replicas(namespace) == {0}, "zero replicas")
 
 
 @pytest.mark.usefixtures("server_without_cel")
@@ -98,11 +98,11 @@ def test_an_invalid_spec_is_told_and_mended(operator: Any, namespace: Any) -> No
     wrong["spec"]["termination"] = {"targetMetric": {"name": "accuracy"}}
     with operator(namespace.name):
         namespace.create("federations", wrong)
-        namespace.eventually("the condition", lambda: condition(namespace, "Progressing") == ("False", "InvalidSpec"))
+        eventually(lambda: condition(namespace, "Progressing") == ("False", "InvalidSpec"), "the condition")
         assert namespace.names("statefulsets") == []
         namespace.patch("federations", "demo", {"spec": {"termination": {"targetMetric": None}}})
         wait_for_workloads(namespace)
-        namespace.eventually("the condition", lambda: condition(namespace, "Progressing")[0] == "True")
+        eventually(lambda: condition(namespace, "Progressing")[0] == "True", "the condition")
 
 
 def test_a_wrong_setting_stops_the_operator_with_its_name(control_plane: Any) -> None:

@@ -11,6 +11,7 @@ from metisfl.api import FederationState
 from metisfl.api.configuration import configuration_digest
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.world import PODS, World
+from tests.waiting import eventually
 
 
 def configuration(world: World) -> str:
@@ -197,7 +198,7 @@ def test_a_federation_goes_on_from_a_kept_volume_with_its_shares(world: World) -
     )
     world.reconcile()
     world.space.delete("federations", "demo")
-    world.space.eventually("its children are gone", lambda: gone(world))
+    eventually(lambda: gone(world), "its children are gone")
     assert "demo-controller" in world.space.names("persistentvolumeclaims")
 
     # Under the same name it would be found by chance: that has to be said.
@@ -207,7 +208,7 @@ def test_a_federation_goes_on_from_a_kept_volume_with_its_shares(world: World) -
     assert (status, reason) == ("False", "NameConflict")
     assert "controller.storage.existingClaim" in message
     world.space.delete("federations", "demo")
-    world.space.eventually("its children are gone", lambda: gone(world))
+    eventually(lambda: gone(world), "its children are gone")
 
     world.federate(
         learner={"entrypoint": "m:C", "partitions": 6},

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.integration.operator.world import FEDERATION
+from tests.waiting import eventually
 
 SECONDS = 10.0
 
@@ -34,7 +35,7 @@ def test_requests_a_second(
         namespace.create("federations", {**copy.deepcopy(FEDERATION), "metadata": {"name": name}})
     with operator(namespace.name, module=module):
         expected = 4 * count
-        namespace.eventually("all pods", lambda: len(namespace.names("pods")) == expected, 300)
+        eventually(lambda: len(namespace.names("pods")) == expected, "all pods", 300)
         for name in names:
             for pod in ("a-0", "a-1", "b-0", "controller-0"):
                 if module != "metisfl_operator.main":

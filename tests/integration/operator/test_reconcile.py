@@ -17,6 +17,7 @@ from metisfl.api import (
 )
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.world import FEDERATION, PODS, World
+from tests.waiting import eventually
 
 
 def test_a_new_federation_gets_its_children(world: World) -> None:
@@ -354,7 +355,7 @@ def test_a_template_whose_pods_are_not_valid_is_told_in_the_api_servers_words(
                 return message
         return ""
 
-    assert words in world.space.eventually("the refusal is told", told)
+    assert words in eventually(told, "the refusal is told")
 
 
 def test_pods_that_the_api_server_refuses_are_told_in_its_words(world: World) -> None:
@@ -368,7 +369,7 @@ def test_pods_that_the_api_server_refuses_are_told_in_its_words(world: World) ->
         world.reconcile()
         return world.condition("LearnersReady")[1] == "PodsRejected"
 
-    world.space.eventually("the refusal is told", is_told)
+    eventually(is_told, "the refusal is told")
     assert "quota" in world.condition("LearnersReady")[2]
     assert "PodsRejected" in [event[1] for event in world.space.events()]
 
@@ -477,7 +478,7 @@ def test_pods_that_may_not_be_made_are_explained(world: World) -> None:
         world.reconcile()
         return world.condition("ControllerAvailable")[1] == "PodsRejected"
 
-    world.space.eventually("the quota is told", refused)
+    eventually(refused, "the quota is told")
     assert "exceeded quota" in world.condition("ControllerAvailable")[2]
 
 
@@ -562,7 +563,7 @@ def test_learners_find_the_volumes_that_were_made_for_them(world: World) -> None
     world.federate(learnerGroups=[{"name": "a", "replicas": 2, "storage": {"size": "2Gi"}}])
     world.reconcile()
     for ordinal in range(2):
-        pod = world.space.eventually("a learner's pod", lambda n=ordinal: world.space.find("pods", f"demo-a-{n}"))
+        pod = eventually(lambda n=ordinal: world.space.find("pods", f"demo-a-{n}"), "a learner's pod")
         claims = [
             v["persistentVolumeClaim"]["claimName"] for v in pod["spec"]["volumes"] if "persistentVolumeClaim" in v
         ]

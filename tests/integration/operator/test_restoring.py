@@ -19,9 +19,10 @@ from metisfl.archive import verify
 from metisfl.cluster.access import Cluster, ClusterError
 from metisfl.cluster.restoring import Archive, Claim, restore
 from metisfl.federation.partitions import PartitionPlan
-from tests.integration.operator.conftest import eventually, free_port
+from tests.integration.operator.conftest import free_port
 from tests.integration.operator.world import World
 from tests.unit.archive.test_archive import CONTENTS, archive
+from tests.waiting import eventually
 
 Restore = Callable[[Path], None]
 POD = "restored-restore"
@@ -58,12 +59,12 @@ def kubelet(world: World, volume: Path) -> Iterator[list[subprocess.Popen[bytes]
     host, started = address(), []
 
     def play() -> None:
-        eventually("there is a pod", lambda: POD in world.space.names("pods"))
+        eventually(lambda: POD in world.space.names("pods"), "there is a pod")
         (container,) = world.space.get("pods", POD)["spec"]["containers"]
         command = [str(volume) if part == "/var/lib/metisfl" else part for part in container["command"][1:]]
         started.append(subprocess.Popen([sys.executable, *command], env=dict(os.environ)))
         port = int(command[command.index("--port") + 1])
-        eventually("it listens", lambda: listens(host, port))
+        eventually(lambda: listens(host, port), "it listens")
         ready = {"phase": "Running", "podIP": host, "podIPs": [{"ip": host}]}
         conditions = [{"type": "Ready", "status": "True"}]
         world.space.patch("pods", POD, {"status": {**ready, "conditions": conditions}}, "status")
@@ -100,7 +101,7 @@ def test_an_archive_reaches_the_volume(world: World, restoring: Restore, tmp_pat
     } == CONTENTS
     claim = world.space.get("persistentvolumeclaims", "restored")
     assert PartitionPlan.parse(claim["metadata"]["annotations"]["metisfl.dev/partition-plan"]).count == 4
-    eventually("the pod is gone", lambda: POD not in world.space.names("pods"))
+    eventually(lambda: POD not in world.space.names("pods"), "the pod is gone")
 
 
 def test_what_the_pod_refuses_is_told_and_leaves_nothing(world: World, restoring: Restore, tmp_path: Path) -> None:
@@ -109,5 +110,5 @@ def test_what_the_pod_refuses_is_told_and_leaves_nothing(world: World, restoring
     (volume / "models").mkdir(parents=True)
     with kubelet(world, volume), pytest.raises(ClusterError, match="already contains the state of a federation"):
         restoring(file)
-    eventually("the claim is gone", lambda: "restored" not in world.space.names("persistentvolumeclaims"))
-    eventually("the pod is gone", lambda: POD not in world.space.names("pods"))
+    eventually(lambda: "restored" not in world.space.names("persistentvolumeclaims"), "the claim is gone")
+    eventually(lambda: POD not in world.space.names("pods"), "the pod is gone")

@@ -13,6 +13,8 @@ from typing import Any
 import yaml
 from helm_python import Chart
 
+from tests.waiting import eventually
+
 ROOT = Path(__file__).parents[3]
 RBAC = "/apis/rbac.authorization.k8s.io/v1/namespaces"
 FEDERATION: dict[str, Any] = {
@@ -71,15 +73,13 @@ def test_the_charts_role_is_all_that_the_operator_needs(
         )
     try:
         namespace.create("federations", FEDERATION)
-        namespace.eventually("the workloads", lambda: namespace.names("statefulsets") == ["demo-a", "demo-controller"])
-        namespace.eventually("a status", lambda: namespace.get("federations", "demo").get("status"))
+        eventually(lambda: namespace.names("statefulsets") == ["demo-a", "demo-controller"], "the workloads")
+        eventually(lambda: namespace.get("federations", "demo").get("status"), "a status")
         assert "demo-controller" in namespace.names("poddisruptionbudgets")
         assert namespace.names("networkpolicies") == ["demo--learners", "demo-controller"]
         namespace.patch("federations", "demo", {"spec": {"learnerGroups": [{"name": "b"}], "suspend": True}})
-        namespace.eventually(
-            "a group is pruned", lambda: namespace.names("statefulsets") == ["demo-b", "demo-controller"]
-        )
-        namespace.eventually("an event", lambda: "Suspended" in [event[1] for event in namespace.events()])
+        eventually(lambda: namespace.names("statefulsets") == ["demo-b", "demo-controller"], "a group is pruned")
+        eventually(lambda: "Suspended" in [event[1] for event in namespace.events()], "an event")
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(30)

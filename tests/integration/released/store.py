@@ -20,8 +20,8 @@ from tempfile import TemporaryDirectory
 import httpx
 
 from metisfl.api.access import token_headers
-from tests.integration.local.runs import eventually
 from tests.integration.released.release import ROOT, Release, first_release_in
+from tests.waiting import eventually
 
 STORED = Path(__file__).parent / "stored.tar.gz"
 ROUNDS = 5

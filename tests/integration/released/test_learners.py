@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from tests.integration.released.release import ROOT, Release
+from tests.waiting import until
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 METISFL = (sys.executable, "-m", "metisfl")
@@ -49,9 +50,7 @@ async def test_a_federation_of_both_releases(first_release: Release, spec: dict[
     run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
     sites = []
     try:
-        async with asyncio.timeout(100):
-            while not bundle.exists() and run.returncode is None:  # noqa: ASYNC110 - a file tells nobody
-                await asyncio.sleep(0.05)
+        await until(lambda: bundle.exists() or run.returncode is not None, 100)
         assert bundle.exists(), await run.communicate()
         for number in range(2):
             join = ("join", str(bundle), "--state-dir", f"site-{number}")

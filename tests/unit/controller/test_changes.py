@@ -17,6 +17,7 @@ from metisfl.spec import parse_federation
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.registry import JoinRefusedError, Registry
+from tests.waiting import until
 
 Scripts = Callable[..., Any]
 
@@ -179,8 +180,7 @@ async def test_what_cannot_be_is_told_and_not_used(
 ) -> None:
     async with asyncio.timeout(10), following(files) as found:
         write(files, **broken)
-        while not caplog.messages:  # noqa: ASYNC110 - a log tells nobody
-            await asyncio.sleep(0.01)
+        await until(lambda: caplog.messages)
         write(files, replicas=1)
         assert (await found.get()).federation.spec.learner_groups[0].replicas == 1
         assert found.empty()

@@ -16,6 +16,7 @@ from metisfl_controller.aggregation import engine as engine_module
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
+from tests.waiting import until
 
 LAYOUT = Layout.of({"a": np.zeros(4, np.float32), "empty": np.zeros(0), "n": np.zeros((), np.int64), "b": np.zeros(3)})
 ENCODING = Encoding(LAYOUT, Codec.FLOAT32)
@@ -223,6 +224,4 @@ async def test_an_idle_engine_refers_to_nothing_of_model_size(engine: Engine) ->
     await folded
     held = [weakref.ref(each) for each in (base, content, finished)]
     del base, content, finished, folded
-    async with asyncio.timeout(WAIT_SECONDS):
-        while any(each() is not None for each in held):  # noqa: ASYNC110 - the thread lets go of them when it idles
-            await asyncio.sleep(0.001)
+    await until(lambda: not any(each() is not None for each in held), WAIT_SECONDS)

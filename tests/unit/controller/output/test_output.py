@@ -24,6 +24,7 @@ from metisfl_controller.output.lineage import delivered_by, lineage, spec_digest
 from metisfl_controller.output.object_store import ObjectStore
 from metisfl_controller.output.urls import open_destination
 from metisfl_controller.state.records import Outcome, StoredVersion
+from tests.waiting import until
 
 UID = "0123456789abcdef"
 ENDED = Outcome("Complete", "MaxRoundsReached", "done", 9.0, 2)
@@ -199,9 +200,7 @@ async def test_what_has_arrived_is_told_in_time_though_nothing_follows(
     delivery = deliver(shelf := Shelf())
     committed.commit(0)
     delivery.start()
-    async with asyncio.timeout(5):
-        while delivered_by(shelf.objects.get("lineage.json"), UID) != {0}:  # noqa: ASYNC110 - there is no event for it
-            await asyncio.sleep(0.01)
+    await until(lambda: delivered_by(shelf.objects.get("lineage.json"), UID) == {0}, 5)
     written = len(shelf.order)
     assert written <= 3
     await asyncio.sleep(0.2)
@@ -344,10 +343,8 @@ async def test_a_destination_that_is_asked_for_no_longer_is_told_of_once_and_lef
     shelf.broken = broken
     attempts = shelf.attempts
     edited.edit()
-    async with asyncio.timeout(5):
-        while shelf.attempts == attempts:  # noqa: ASYNC110 - there is no event for it
-            await asyncio.sleep(0.01)
-        await asyncio.sleep(0)
+    await until(lambda: shelf.attempts != attempts, 5)
+    await asyncio.sleep(0)
     assert edited.told("s3://bucket/x") == (set() if broken else {0})
     looks = edited.looks
     for _ in range(100):

@@ -19,6 +19,7 @@ from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
+from tests.waiting import until
 
 NBYTES = 1000
 WAIT_SECONDS = 30.0
@@ -54,9 +55,7 @@ async def admitted(slot: Slot) -> None:
 
 async def moved(slot: Slot) -> None:
     """Once the file is there; its bytes may still be on their way."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while slot.in_memory:  # noqa: ASYNC110 - there is no event for it
-            await asyncio.sleep(0.001)
+    await until(lambda: not slot.in_memory, WAIT_SECONDS)
 
 
 async def write(slot: Slot, offset: int, data: bytes) -> None:
@@ -337,9 +336,7 @@ async def test_with_a_full_disk_uploads_wait_for_memory(make_pool: MakePool, ful
     first = request(pool)
     first.set_use(Use.BROKEN)
     second = request(pool)
-    async with asyncio.timeout(10):
-        while names(tmp_path):  # noqa: ASYNC110 - a thread makes the file, and removes it when the disk is full
-            await asyncio.sleep(0)
+    await until(lambda: not names(tmp_path), 10)
     assert first.in_memory
     assert not second.admitted.done()
     first.leave()
@@ -357,9 +354,7 @@ async def test_a_full_disk_that_keeps_all_uploads_out_is_a_failure(
     first = request(pool, NBYTES)
     first.set_use(Use.PARKED)
     request(pool)
-    async with asyncio.timeout(WAIT_SECONDS):
-        while pool.failure is None:  # noqa: ASYNC110 - the conductor looks at it once a second
-            await asyncio.sleep(0.001)
+    await until(lambda: pool.failure is not None, WAIT_SECONDS)
     assert pool.failure.errno == errno.ENOSPC
 
 

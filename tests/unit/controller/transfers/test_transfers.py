@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import weakref
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -35,6 +34,7 @@ from metisfl_controller.transfers.checks import UploadError, check_evaluation
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.staging import Slot
 from metisfl_controller.transfers.uploads import Upload, Uploads
+from tests.waiting import until
 
 SMALL = Encoding(Layout.of({"w": np.zeros(5, np.float32)}), Codec.FLOAT32)
 TASK = TaskId("uid", 1, Kind.TRAIN, 3, "a-0", 1)
@@ -135,9 +135,7 @@ async def test_a_model_in_memory_is_let_go_once_its_messages_are_made() -> None:
     model = global_model(encoding, content)
     del content
     assert len([message async for message in model.stream([0], lambda _: None)]) == 5
-    async with asyncio.timeout(10):  # two copies of the model, if it takes longer
-        while gone() is not None:  # noqa: ASYNC110 - a thread ends, and tells nobody
-            await asyncio.sleep(0.001)
+    await until(lambda: gone() is None, 10)
 
 
 async def test_what_goes_wrong_while_chunks_are_made_reaches_every_download() -> None:

@@ -18,6 +18,7 @@ from metisfl_learner.exits import FatalError
 from metisfl_learner.session import hangs
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.user_code.worker import Call, Worker
+from tests.waiting import until
 
 STANDSTILL = """
 import asyncio, ctypes
@@ -52,9 +53,7 @@ async def test_code_has_as_long_again_as_it_had_already_taken(
     call = Call("mine:Mine.train()", lambda: None, began_at=began, abandoned_at=began + 4000.0)
     watch._worker.abandoned.put_nowait(call)
     watching = asyncio.create_task(watch.run())
-    async with asyncio.timeout(10):
-        while not watch.unresponsive:  # noqa: ASYNC110 - it tells nobody
-            await asyncio.sleep(0)
+    await until(lambda: watch.unresponsive, 10)
     assert "cancelled 1000 s ago" in caplog.text
     assert "after 4000 s the learner ends" in caplog.text
     # It returns at the last moment, and the watch looks once more before it gives up.
@@ -86,9 +85,7 @@ async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
 
     with log_when_slow(worker, "setting the learner up", logs.logger("test")):
         loading = asyncio.create_task(worker.run(load_a_large_file))
-        async with asyncio.timeout(10):
-            while "in load_a_large_file" not in caplog.text:  # noqa: ASYNC110 - a log tells nobody
-                await asyncio.sleep(0.01)
+        await until(lambda: "in load_a_large_file" in caplog.text, 10)
         assert "setting the learner up takes longer than 0 s" in caplog.text
         go_on.set()
         assert await loading
