@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from metisfl.api import OutputDocument
+from metisfl.backoff import Backoff
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
 from metisfl.spec.output import OutputSpec, OutputVersions
@@ -37,7 +38,7 @@ _LEAVE_SECONDS, _CLOSE_SECONDS = 30.0, 5.0
 """Time limits for the last lineage file: after the destination in the spec has changed, and when the controller
 closes."""
 
-FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 1.0, 60.0
+BACKOFF = Backoff(first=1.0, longest=60.0)
 _READ_SECONDS = 300.0
 _WRITE_SECONDS, _SLOWEST_BYTES_PER_SECOND = 1800.0, 32 << 10
 """Time limit for one object: a fixed number of seconds, and the time for its bytes at the slowest permitted speed."""
@@ -151,7 +152,7 @@ class Delivery:
         return f"{self._federation().metadata.name}-{self._uid[:8]}"
 
     async def _run(self) -> None:
-        pause = FIRST_PAUSE_SECONDS
+        retries = 0
         while True:
             self._more.clear()
             output = self._output
@@ -161,12 +162,12 @@ class Delivery:
             if output is None:
                 self._settled.set()
             elif await self._try_to_deliver(output):
-                pause = FIRST_PAUSE_SECONDS
+                retries = 0
                 if not self._more.is_set():
                     self._settled.set()
             else:
-                await asyncio.sleep(pause)
-                pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
+                await asyncio.sleep(BACKOFF.delay(retries))
+                retries += 1
                 continue
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._target.seconds_to_lineage(_now()) if self._target else None):

@@ -18,7 +18,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
-from metisfl_learner.connection.retry import REFUSALS, Backoff
+from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Capability
 from metisfl_learner.process.run import certificates, join_request
@@ -48,7 +48,7 @@ def main() -> int:
 async def ask(settings: Settings) -> pb.JoinResponse:
     """Join and leave. Raises FatalError if the controller refuses the aggregator or cannot be reached."""
     request = join_request(settings, AGGREGATOR, list(Capability))
-    backoff = Backoff(give_up_after=settings.connect_deadline_seconds)
+    retries = Retries(give_up_after=settings.connect_deadline_seconds)
     async with ControllerClient(settings.controller, certificates(settings)) as client:
         while True:
             try:
@@ -63,8 +63,8 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                 if error.code() in REFUSALS or (reason := explain_tls_error(words)):
                     text = words if error.code() in REFUSALS else f"{reason} ({words})"
                     raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {text}") from error
-                if (delay := backoff.delay()) is None:
-                    message = f"the controller could not be reached for {backoff.silent_seconds:.0f} s: {words}"
+                if (delay := retries.delay()) is None:
+                    message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {words}"
                     raise FatalError(ExitCode.UNREACHABLE, message) from error
                 print(f"not connected, next attempt in {delay:.1f} s: {words}", file=sys.stderr)
                 await asyncio.sleep(delay)

@@ -14,8 +14,9 @@ from collections.abc import Callable
 
 import grpc
 
-FIRST_DELAY_SECONDS = 0.5
-LONGEST_DELAY_SECONDS = 8.0
+from metisfl.backoff import Backoff
+
+BACKOFF = Backoff(first=0.5, longest=8.0)
 
 # The controller has refused the call, and will do so again.
 REFUSALS = frozenset(
@@ -28,12 +29,11 @@ REFUSALS = frozenset(
 )
 
 
-class Backoff:
-    """Exponential delays with jitter, until there has been no response for `give_up_after` seconds.
+class Retries:
+    """The attempts to reach the controller, until there has been no response for `give_up_after` seconds.
 
-    Delays grow from FIRST_DELAY_SECONDS to LONGEST_DELAY_SECONDS. Each is drawn from the upper half of its range, so
-    that many learners do not return at the same moment. They start again with the shortest one if there was no error
-    for longer than the last delay.
+    Delays follow BACKOFF, with jitter. They start again with the shortest one if there was no error for longer than the
+    last delay.
     """
 
     def __init__(
@@ -74,8 +74,7 @@ class Backoff:
             return None
         if now - self._retried_at > self._delay:
             self._failures = 0
-        longest = min(FIRST_DELAY_SECONDS * 2.0**self._failures, LONGEST_DELAY_SECONDS)
-        self._failures = min(self._failures + 1, 16)
-        self._delay = self._uniform(longest / 2, longest)
+        self._delay = BACKOFF.jittered(self._failures, self._uniform)
+        self._failures += 1
         self._retried_at = now + self._delay
         return self._delay

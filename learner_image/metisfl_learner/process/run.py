@@ -17,7 +17,7 @@ from metisfl.wire.limits import MAX_ERROR_CHARACTERS, PROTOCOL_VERSION
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
-from metisfl_learner.connection.retry import Backoff
+from metisfl_learner.connection.retry import Retries
 from metisfl_learner.exits import ExitCode, FatalError, shareable_text
 from metisfl_learner.learner import Capability, Learner, LearnerContext, PartitionPlace
 from metisfl_learner.privacy.identity_files import read_identities
@@ -144,7 +144,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: pb.JoinRes
 
 async def _report(client: ControllerClient, request: pb.JoinRequest, message: str) -> None:
     """Tell the controller why this learner cannot take part, if the controller is reachable."""
-    backoff = Backoff(give_up_after=REPORT_SECONDS)
+    retries = Retries(give_up_after=REPORT_SECONDS)
     while True:
         try:
             await client.certify()
@@ -154,7 +154,7 @@ async def _report(client: ControllerClient, request: pb.JoinRequest, message: st
             await client.leave(terms.lease.id, message[:MAX_ERROR_CHARACTERS])
             return
         except grpc.aio.AioRpcError:
-            delay = backoff.delay()
+            delay = retries.delay()
             if delay is None:
                 return
             await asyncio.sleep(delay)

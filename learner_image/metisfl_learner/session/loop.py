@@ -19,7 +19,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
-from metisfl_learner.connection.retry import REFUSALS, Backoff
+from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.masking import UpdateMasker
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
@@ -94,7 +94,7 @@ class Session:
         self._share_errors = share_errors
         self._share_metrics = share_metrics
         self._outbox = Outbox()
-        self._backoff = Backoff(give_up_after=connect_deadline_seconds)
+        self._retries = Retries(give_up_after=connect_deadline_seconds)
         self._prepared_for: pb.JoinResponse | None = None
         self._runner: TaskRunner | None = None
         self._served = False
@@ -184,7 +184,7 @@ class Session:
                 # The controller has lost its state, or the learner was disconnected for too long.
                 self._client.forget_certificate()
             raise
-        self._backoff.contact()
+        self._retries.contact()
         self._log = self._log.bind(learner=terms.learner_id, federation=terms.federation)
         self._log.info("joined, share %d of %d", terms.partition.index + 1, terms.partition.count)
         if self._prepared_for is not None and not _same_terms(self._prepared_for, terms):
@@ -226,13 +226,13 @@ class Session:
             stream.close()
             runner.disconnected()
             if time.monotonic() - opened > ALIVE_SECONDS:
-                self._backoff.contact()
+                self._retries.contact()
 
     async def _read(self, stream: TaskStream, runner: TaskRunner, answered: asyncio.Event) -> str:
         while True:
             task = await stream.receive()
             answered.set()
-            self._backoff.contact()
+            self._retries.contact()
             self._served = True
             for action in (actions := runner.tracker.receive(task)):
                 if isinstance(action, Stop):
@@ -281,16 +281,16 @@ class Session:
             if self._served:
                 # The controller was restarted, and responds. This does not apply to one that issues leases which it
                 # then refuses.
-                self._backoff.start_over()
+                self._retries.start_over()
             self._served = False
-        delay = self._backoff.delay()
-        if code == grpc.StatusCode.UNAUTHENTICATED or self._backoff.unanswered >= MAX_UNANSWERED:
+        delay = self._retries.delay()
+        if code == grpc.StatusCode.UNAUTHENTICATED or self._retries.unanswered >= MAX_UNANSWERED:
             self.lease.lost()
         name = code.name if code is not None else "closed"
         if delay is None:
             raise FatalError(
                 ExitCode.UNREACHABLE,
-                f"the controller could not be reached for {self._backoff.silent_seconds:.0f} s ({name}: {words})",
+                f"the controller could not be reached for {self._retries.silent_seconds:.0f} s ({name}: {words})",
             )
         self._log.warning("not connected, next attempt in %.1f s (%s: %s)", delay, name, words)
         await asyncio.sleep(delay)

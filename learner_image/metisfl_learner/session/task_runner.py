@@ -24,7 +24,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.lease import Lease
-from metisfl_learner.connection.retry import REFUSALS, Backoff
+from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.connection.transfers import Download, FrozenDownload, Incoming, TransferError, fraction_of
 from metisfl_learner.exits import ExitCode, FatalError, shareable_text
 from metisfl_learner.learner import Learner, Progress, TaskCancelled
@@ -413,7 +413,7 @@ class TaskRunner:
 
     async def _retry(self, what: str, attempt: Callable[[pb.JoinResponse], Awaitable[T]], log: ContextLogger) -> T:
         """Retry a transfer until it succeeds. The deadline of the round limits how long that can take."""
-        backoff = Backoff(give_up_after=math.inf)
+        retries = Retries(give_up_after=math.inf)
         while True:
             terms = await self._lease.terms()
             try:
@@ -430,7 +430,7 @@ class TaskRunner:
                 if task is None or task.cancelling():
                     raise
                 reason = "the connection was replaced"
-            delay = backoff.delay() or 0.0
+            delay = retries.delay() or 0.0
             log.warning("%s was interrupted, continuing in %.1f s: %s", what, delay, reason)
             await asyncio.sleep(delay)
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from metisfl.backoff import Backoff
 from metisfl.display.interface import Snapshot
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import HostSettings
@@ -82,7 +83,7 @@ def test_a_learner_that_stays_after_the_end_is_stopped_and_the_run_is_complete(t
 
 
 def test_a_learner_that_dies_again_and_again_ends_the_run(tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr("metisfl.local.processes.restarts._FIRST_DELAY_SECONDS", 0.01)
+    monkeypatch.setattr("metisfl.local.processes.restarts.BACKOFF", Backoff(0.01, 30.0))
     outcome, notes = run_with(tmp_path, {"learners": {"silo-b-0": {"signal": 11}}}, Limits(stop=1, poll=0.05))
     assert outcome.exit_code == 1
     assert outcome.message == "silo-b-0 ended: it was killed by SIGSEGV, after 5 restarts"

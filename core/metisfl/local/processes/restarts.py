@@ -5,9 +5,10 @@ from __future__ import annotations
 import signal
 from dataclasses import dataclass
 
+from metisfl.backoff import Backoff
+
 MAX_RESTARTS = 5
-_FIRST_DELAY_SECONDS = 1.0
-_LONGEST_DELAY_SECONDS = 30.0
+BACKOFF = Backoff(first=1.0, longest=30.0)
 
 _LEARNER_EXITS = {
     1: "an unexpected error",
@@ -77,7 +78,7 @@ def decide_controller(exit_code: int, restarts: int) -> Restart | Fatal:
 def _restart(why: str, restarts: int) -> Restart | Fatal:
     if restarts >= MAX_RESTARTS:
         return Fatal(f"{why}, after {restarts} restarts")
-    return Restart(min(_FIRST_DELAY_SECONDS * 2**restarts, _LONGEST_DELAY_SECONDS), why)
+    return Restart(BACKOFF.delay(restarts), why)
 
 
 def _why(exit_code: int, meanings: dict[int, str]) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from prometheus_client import CollectorRegistry
 
+from metisfl.backoff import Backoff
 from metisfl.logs import ContextLogger, logger
 from metisfl.spec import parse_federation
 from metisfl.spec.output import OutputSpec, OutputVersions
@@ -121,7 +122,7 @@ def committed(tmp_path: Path) -> CommittedState:
 
 @pytest.fixture
 def deliver(committed: CommittedState, log: ContextLogger, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Delivery]:
-    monkeypatch.setattr(module, "FIRST_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(module, "BACKOFF", Backoff(0.01, 60.0))
 
     def made(shelf: Shelf, versions: str = "All") -> Delivery:
         found = federation(url="s3://bucket/x", versions=versions)

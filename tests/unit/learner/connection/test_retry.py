@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from metisfl_learner.connection.retry import FIRST_DELAY_SECONDS, LONGEST_DELAY_SECONDS, Backoff
+from metisfl_learner.connection.retry import BACKOFF, Retries
 
 
 class Clock:
@@ -24,11 +24,11 @@ def clock() -> Clock:
     return Clock()
 
 
-def attempts(backoff: Backoff, clock: Clock, count: int, takes: float = 0.0) -> list[float]:
+def attempts(retries: Retries, clock: Clock, count: int, takes: float = 0.0) -> list[float]:
     """Delays before `count` attempts that follow each other and fail after `takes` seconds."""
     delays = []
     for _ in range(count):
-        delay = backoff.delay()
+        delay = retries.delay()
         assert delay is not None
         delays.append(delay)
         clock.now += delay + takes
@@ -36,8 +36,8 @@ def attempts(backoff: Backoff, clock: Clock, count: int, takes: float = 0.0) -> 
 
 
 def test_delays_double_up_to_the_longest(clock: Clock) -> None:
-    delays = attempts(Backoff(1e9, clock, longest), clock, 8)
-    assert delays == [min(FIRST_DELAY_SECONDS * 2**n, LONGEST_DELAY_SECONDS) for n in range(8)]
+    delays = attempts(Retries(1e9, clock, longest), clock, 8)
+    assert delays == [min(BACKOFF.first * 2**n, BACKOFF.longest) for n in range(8)]
 
 
 def test_delays_are_drawn_from_the_upper_half(clock: Clock) -> None:
@@ -47,55 +47,55 @@ def test_delays_are_drawn_from_the_upper_half(clock: Clock) -> None:
         drawn.append((low, high))
         return low
 
-    Backoff(1e9, clock, uniform).delay()
-    assert drawn == [(FIRST_DELAY_SECONDS / 2, FIRST_DELAY_SECONDS)]
+    Retries(1e9, clock, uniform).delay()
+    assert drawn == [(BACKOFF.first / 2, BACKOFF.first)]
 
 
 def test_gives_up_after_silence(clock: Clock) -> None:
-    backoff = Backoff(300, clock, longest)
+    retries = Retries(300, clock, longest)
     clock.now += 299
-    assert backoff.delay() is not None
+    assert retries.delay() is not None
     clock.now += 1
-    assert backoff.delay() is None
-    assert backoff.silent_seconds == 300
+    assert retries.delay() is None
+    assert retries.silent_seconds == 300
 
 
 def test_contact_puts_giving_up_off(clock: Clock) -> None:
-    backoff = Backoff(300, clock, longest)
+    retries = Retries(300, clock, longest)
     clock.now += 299
-    backoff.contact()
+    retries.contact()
     clock.now += 299
-    assert backoff.delay() is not None
+    assert retries.delay() is not None
 
 
 def test_contact_alone_does_not_shorten_delays(clock: Clock) -> None:
     """A controller may answer each time and break off right after."""
-    backoff = Backoff(300, clock, longest)
-    attempts(backoff, clock, 3)
-    backoff.contact()
-    assert backoff.delay() == FIRST_DELAY_SECONDS * 2**3
+    retries = Retries(300, clock, longest)
+    attempts(retries, clock, 3)
+    retries.contact()
+    assert retries.delay() == BACKOFF.first * 2**3
 
 
-@pytest.mark.parametrize(("well_for", "expected"), [(0.9, FIRST_DELAY_SECONDS * 2**4), (1.1, FIRST_DELAY_SECONDS)])
+@pytest.mark.parametrize(("well_for", "expected"), [(0.9, BACKOFF.first * 2**4), (1.1, BACKOFF.first)])
 def test_delays_start_over_when_all_was_well_for_longer_than_the_last(
     clock: Clock, well_for: float, expected: float
 ) -> None:
-    backoff = Backoff(300, clock, longest)
-    last = attempts(backoff, clock, 4)[-1]
+    retries = Retries(300, clock, longest)
+    last = attempts(retries, clock, 4)[-1]
     clock.now += well_for * last
-    assert backoff.delay() == expected
+    assert retries.delay() == expected
 
 
 def test_delays_start_over_on_request(clock: Clock) -> None:
-    backoff = Backoff(300, clock, longest)
-    attempts(backoff, clock, 4)
-    backoff.start_over()
-    assert attempts(backoff, clock, 2) == [FIRST_DELAY_SECONDS, 2 * FIRST_DELAY_SECONDS]
+    retries = Retries(300, clock, longest)
+    attempts(retries, clock, 4)
+    retries.start_over()
+    assert attempts(retries, clock, 2) == [BACKOFF.first, 2 * BACKOFF.first]
 
 
 def test_failures_are_counted_until_the_other_side_answers(clock: Clock) -> None:
-    backoff = Backoff(300, clock)
-    attempts(backoff, clock, 3)
-    assert backoff.unanswered == 3
-    backoff.contact()
-    assert backoff.unanswered == 0
+    retries = Retries(300, clock)
+    attempts(retries, clock, 3)
+    assert retries.unanswered == 3
+    retries.contact()
+    assert retries.unanswered == 0
