@@ -55,7 +55,7 @@ test: $(READY) lint apiserver adapters ## Lint, unit, integration, chart, browse
 	$(BIN)/python -m pytest -m "not slow" tests/cluster
 
 test-full: $(READY) lint apiserver frameworks ## The same with the long tests
-	$(BIN)/python -m pytest --ignore tests/frameworks tests
+	$(BIN)/python -m pytest --ignore tests/frameworks --ignore tests/conformance tests
 	METISFL_KUBERNETES_VERSION=1.20 METISFL_CLUSTER_HOME=$(OLDEST) hack/cluster install
 	KUBEBUILDER_ASSETS=$(OLDEST)/bin $(BIN)/python -m pytest tests/integration/operator
 
@@ -76,7 +76,8 @@ unit: $(READY) ## Unit tests only
 
 # Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
 adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Transformers and Flower
-	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers.py tests/frameworks/test_fine_tuning.py
+	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers.py tests/frameworks/test_fine_tuning.py \
+		tests/conformance/test_numpy.py
 	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py
 

@@ -1,0 +1,62 @@
+"""A federation of one learner in this process. With one learner, each model version is that learner's update."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+
+from metisfl import logs
+from metisfl.wire.tensor_files import content
+from metisfl_learner import Evaluation, Learner, LearnerContext, PartitionPlace, TrainingTask, Weights
+
+ROUNDS, EPOCHS, BATCH_SIZE, LEARNING_RATE = 3, 2, 8, 0.05
+
+
+def tasks() -> list[TrainingTask]:
+    return [TrainingTask(number, EPOCHS, BATCH_SIZE, LEARNING_RATE, seed=number) for number in range(1, ROUNDS + 1)]
+
+
+def context(state_dir: Path | None = None) -> LearnerContext:
+    return LearnerContext("site-0", "test", {}, PartitionPlace(0, 1), state_dir, logs.logger("test"), False, "uid")
+
+
+@dataclass(frozen=True)
+class Run:
+    initial: Weights
+    final: Weights
+    evaluation: Evaluation
+    """Of the final model."""
+    model_file: Path
+
+
+def federate(create: Callable[[LearnerContext], Learner], folder: Path, *, restarts: bool = False) -> Run:
+    """Call a learner's methods in the order in which its process does. With `restarts`, a new learner with the same
+    state directory takes over after each round."""
+
+    def start() -> tuple[Learner, Weights]:
+        learner = create(context(folder / "state"))
+        weights = _received(learner.initial_weights())
+        learner.check_one_batch()
+        return learner, weights
+
+    learner, initial = start()
+    frozen, weights = _received(learner.frozen_weights()), initial
+    for task in tasks():
+        learner.evaluate_before_training(weights, task)
+        weights = _received(learner.train(weights, task).weights)
+        if restarts:
+            learner, _ = start()
+    model_file = folder / "model.safetensors"
+    model_file.write_bytes(b"".join(content({**weights, **frozen}, {})))
+    return Run(initial, weights, learner.evaluate(weights), model_file)
+
+
+def _received(weights: Weights) -> Weights:
+    """Read-only copies, like those of a download."""
+    copies = {name: np.asarray(array).copy() for name, array in weights.items()}
+    for array in copies.values():
+        array.flags.writeable = False
+    return copies
