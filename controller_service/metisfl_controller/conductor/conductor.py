@@ -375,7 +375,7 @@ class Conductor:
         message = task_message(command, self.federation.spec, self.clock())
         message.uncommitted.extend(self.validator.uncommitted(command.task.learner))
         if self.requested is not None and command.task.kind is Kind.TRAIN:
-            self.requested.tell(message)
+            self.requested.fill(message)
         if command.task.kind is Kind.INITIALISE:
             message.without_ties = self.connections.ties_are_known(command.task.learner)
         else:

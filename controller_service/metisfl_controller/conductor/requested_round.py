@@ -13,6 +13,7 @@ from metisfl.api.requests import (
 )
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
+from metisfl.wire.training import TrainingSettings
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
@@ -49,20 +50,10 @@ class RequestedRound:
         """The request for the state machine."""
         return Request(self.deadline_at, self.asked.train, self.asked.evaluate, self.base_version)
 
-    def tell(self, task: pb.Task) -> None:
+    def fill(self, task: pb.Task) -> None:
         """Add the parent's training settings to a learner's task."""
-        asked = self.asked
-        task.round = asked.round
-        task.training.CopyFrom(
-            pb.Training(
-                epochs=0 if asked.steps else asked.epochs,
-                batch_size=asked.batch_size,
-                learning_rate=asked.learning_rate,
-                seed=asked.seed,
-                steps=asked.steps,
-                proximal_mu=asked.proximal_mu,
-            )
-        )
+        task.round = self.asked.round
+        task.training.CopyFrom(TrainingSettings.of(self.asked).message())
 
     async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
         """The model, which will be committed as this version. Raises StateError."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.federation import FederationSpec
 from metisfl_controller.rounds.messages import Dispatch
@@ -17,25 +20,17 @@ _KINDS = {
 
 def task_message(dispatch: Dispatch, spec: FederationSpec, now: float) -> pb.Task:
     """The message for the learner at time `now`."""
-    training = spec.training
     task = dispatch.task
-    steps = dispatch.steps or training.steps or 0
+    training = training_of(spec.training, seed=dispatch.round if dispatch.seed is None else dispatch.seed)
+    if dispatch.steps:
+        training = replace(training, steps=dispatch.steps)
     return pb.Task(
         task_id=str(task),
         kind=pb.TASK_KIND_RESEND if dispatch.resend else _KINDS[task.kind],
         round=dispatch.round,
         model_version=task.base_version,
         evaluate=dispatch.evaluate,
-        training=pb.Training(
-            epochs=0 if steps else training.epochs_or_default,
-            batch_size=training.batch_size,
-            learning_rate=float(training.learning_rate),
-            seed=dispatch.round if dispatch.seed is None else dispatch.seed,
-            steps=steps,
-            proximal_mu=float(training.proximal_mu),
-        )
-        if task.kind is Kind.TRAIN
-        else None,
+        training=training.message() if task.kind is Kind.TRAIN else None,
         deadline_seconds=0.0 if dispatch.deadline is None else max(0.001, dispatch.deadline - now),
         local_baseline=spec.evaluation.local_baseline,
         continues=dispatch.continues,

@@ -5,9 +5,11 @@ from __future__ import annotations
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
+from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import CONTROL_VARIATES, PROXIMAL_TERM, SECURE_AGGREGATION, Need
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
+from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import Transport
 
 
@@ -22,6 +24,18 @@ def transport_of(spec: FederationSpec) -> Transport:
         updates=spec.protocol.needs_updates,
         control=spec.aggregation.properties.control_variates,
         masked=spec.secure_aggregation is not None,
+    )
+
+
+def training_of(training: TrainingSpec, seed: int) -> TrainingSettings:
+    """The settings of a task that shuffles with this seed."""
+    return TrainingSettings(
+        epochs=training.epochs_or_default,
+        steps=training.steps or 0,
+        batch_size=training.batch_size,
+        learning_rate=float(training.learning_rate),
+        proximal_mu=float(training.proximal_mu),
+        seed=seed,
     )
 
 

@@ -14,6 +14,7 @@ from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.rpc import AGGREGATOR
+from metisfl.wire.training import TrainingSettings
 from metisfl_learner.aggregator.group_controller import GroupController
 from metisfl_learner.learner import (
     Capability,
@@ -139,19 +140,9 @@ class Aggregator(Learner):
         )
 
     def _request(self, weights: Weights, task: TrainingTask, *, evaluate: bool) -> RoundRequest:
-        left = None if task.deadline is None else task.deadline - time.monotonic()
-        return RoundRequest(
-            # The same for both calls, and after a restart of this process.
-            id=f"{self.context.federation_uid}/{task.round}/{_digest(weights)}",
-            evaluate=evaluate,
-            deadline_seconds=left if left is None else max(left, 1.0),
-            round=task.round,
-            epochs=task.epochs,
-            steps=task.steps or 0,
-            batch_size=task.batch_size,
-            learning_rate=task.learning_rate,
-            proximal_mu=task.proximal_mu,
-            seed=task.seed,
+        # The id is the same for both calls, and after a restart of this process.
+        return training_request(
+            f"{self.context.federation_uid}/{task.round}/{_digest(weights)}", task, evaluate=evaluate
         )
 
     def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
@@ -192,6 +183,17 @@ class Aggregator(Learner):
                 raise TaskCancelled
             time.sleep(pause)
             pause = min(1.2 * pause, LONGEST_PAUSE)
+
+
+def training_request(request_id: str, task: TrainingTask, *, evaluate: bool) -> RoundRequest:
+    """The request that passes a task of the parent on to the group."""
+    return RoundRequest(
+        id=request_id,
+        evaluate=evaluate,
+        deadline_seconds=None if task.deadline is None else max(task.deadline - time.monotonic(), 1.0),
+        round=task.round,
+        **TrainingSettings.of(task).arguments(),
+    )
 
 
 def _digest(weights: Weights) -> str:

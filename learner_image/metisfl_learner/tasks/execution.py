@@ -20,6 +20,7 @@ from metisfl.wire.capabilities import PARTIAL_MODELS, Need
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.layout import Buffer, Layout, LayoutError
 from metisfl.wire.tensor_files import mapped
+from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import LOSSLESS, Transport
 from metisfl.wire.unsent import ALL_SENT, FrozenSection, UnsentTensors
 from metisfl_learner.array_stores import FileStore, MemoryStore
@@ -300,17 +301,11 @@ def train_baseline(prepared: PreparedLearner, task: pb.Task, received: ReceivedM
 
 
 def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> TrainingTask:
-    asked = task.training
-    batches_an_epoch = -(-prepared.description.train_examples // asked.batch_size)
+    settings = TrainingSettings.of(task.training)
+    batches_per_epoch = -(-prepared.description.train_examples // settings.batch_size)
+    epochs = -(-settings.steps // batches_per_epoch) if settings.steps else settings.epochs
     return TrainingTask(
-        round=task.round,
-        epochs=-(-asked.steps // batches_an_epoch) if asked.steps else asked.epochs,
-        batch_size=asked.batch_size,
-        learning_rate=asked.learning_rate,
-        seed=asked.seed,
-        steps=asked.steps or None,
-        proximal_mu=asked.proximal_mu,
-        progress=progress,
+        round=task.round, progress=progress, **settings.arguments(epochs=epochs, steps=settings.steps or None)
     )
 
 

@@ -1,0 +1,44 @@
+"""Every training setting reaches the learner's code, also behind an aggregator."""
+
+from dataclasses import fields
+from types import SimpleNamespace
+
+import pytest
+
+from metisfl.api.requests import RoundRequest
+from metisfl.federation.terms import training_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.training import TrainingSpec
+from metisfl.wire.training import TrainingSettings
+from metisfl_controller.conductor.requested_round import RequestedRound
+from metisfl_learner.aggregator.learner import training_request
+from metisfl_learner.learner import Progress, TrainingTask
+from metisfl_learner.tasks import execution
+
+SETTINGS = {field.name for field in fields(TrainingSettings)}
+
+
+def test_every_type_on_the_way_declares_the_same_settings():
+    assert set(TrainingSpec.model_fields) | {"seed"} == SETTINGS
+    assert set(pb.Training.DESCRIPTOR.fields_by_name) == SETTINGS
+    assert set(RoundRequest.model_fields) >= SETTINGS
+    assert {field.name for field in fields(TrainingTask)} >= SETTINGS
+
+
+def received(task):
+    learner = SimpleNamespace(description=SimpleNamespace(train_examples=100))
+    return execution._training(learner, task, Progress())
+
+
+@pytest.mark.parametrize("name", TrainingSpec.model_fields)
+def test_a_field_of_the_spec_reaches_learners_directly_and_behind_an_aggregator(name):
+    value = "7" if isinstance(TrainingSpec.model_fields[name].default, str) else 7
+    spec = TrainingSpec().model_copy(update={name: value})
+    direct = received(pb.Task(round=3, training=training_of(spec, seed=11).message()))
+
+    query = training_request("id", direct, evaluate=False).model_dump(mode="json", by_alias=True)
+    task = pb.Task()
+    RequestedRound(RoundRequest.model_validate(query), deadline_at=0.0).fill(task)
+
+    for training in (direct, received(task)):
+        assert (getattr(training, name), training.round, training.seed) == (7, 3, 11)
