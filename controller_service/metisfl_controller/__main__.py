@@ -1,6 +1,6 @@
 """`python -m metisfl_controller`: reads settings from the environment and serves until SIGTERM or SIGINT.
 
-Exit status: 0 orderly; 2 bad settings or an invalid federation; 3 the state directory cannot be used; 1 anything else.
+`metisfl.exits` has its exit statuses.
 """
 
 from __future__ import annotations
@@ -14,14 +14,16 @@ from contextlib import ExitStack
 
 import uvloop
 
+from metisfl.exits import ControllerExit
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.host.disks import disk_errors
 from metisfl.logs import configure, logger
+from metisfl.settings import SettingsError
 from metisfl_controller import kernel_cache
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.libraries import configure_libraries
 from metisfl_controller.open_files import raise_limit
-from metisfl_controller.settings import Settings, SettingsError
+from metisfl_controller.settings import Settings
 
 
 def main() -> int:
@@ -29,7 +31,7 @@ def main() -> int:
         settings = Settings.parse(os.environ)
     except SettingsError as error:
         print(f"metisfl_controller: {error}", file=sys.stderr)
-        return 2
+        return ControllerExit.SETTINGS
     configure(settings.log_format, settings.log_level)
     # Imports hardly create garbage, and take a fifth longer with collections. The service enables them.
     gc.disable()
@@ -46,7 +48,7 @@ def main() -> int:
             compiler = stack.enter_context(CompilerProcess(settings.federation_file)) if new else None
         except OSError as error:
             print(f"metisfl_controller: compiled kernels cannot be kept in NUMBA_CACHE_DIR: {error}", file=sys.stderr)
-            return 1
+            return ControllerExit.UNEXPECTED
         return uvloop.run(_run(settings, compiler))
 
 
@@ -66,18 +68,18 @@ async def _run(settings: Settings, compiler: CompilerProcess | None) -> int:
             await serve(settings, log, stop, compiler)
     except (SettingsError, CredentialsError) as error:
         log.error("%s", error)
-        return 2
+        return ControllerExit.SETTINGS
     except SpecError as error:
         for problem in error.problems:
             log.error("invalid federation: %s", problem)
-        return 2
+        return ControllerExit.SETTINGS
     except StateError as error:
         log.error("%s", error)
-        return 3
+        return ControllerExit.STATE
     except OSError as error:
         log.error("%s", error, exc_info=True)
-        return 1
-    return 0
+        return ControllerExit.UNEXPECTED
+    return ControllerExit.FINISHED
 
 
 if __name__ == "__main__":

@@ -13,10 +13,11 @@ from pathlib import Path
 from metisfl.api.configuration import configuration_digest
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import ContextLogger
+from metisfl.settings import SettingsError
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.constraints import immutable_changes
 from metisfl.variables import ControllerVariable
-from metisfl_controller.settings import SettingsError, text_in
+from metisfl_controller.settings import text_in
 
 POLL_SECONDS = 2.0
 

@@ -22,6 +22,7 @@ from metisfl.federation.terms import transport_of
 from metisfl.host.durability import make_directory
 from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
+from metisfl.settings import SettingsError
 from metisfl.spec import Federation
 from metisfl.spec.fields import quantity_bytes
 from metisfl.spec.initial_model import InitialModelSource
@@ -49,7 +50,7 @@ from metisfl_controller.server.requests import request_routes
 from metisfl_controller.server.rest import build_app
 from metisfl_controller.server.servicer import Servicer
 from metisfl_controller.server.upload_call import UploadCall
-from metisfl_controller.settings import Address, Settings, SettingsError
+from metisfl_controller.settings import Address, Settings
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.records import StateError

@@ -10,21 +10,23 @@ from pathlib import Path
 
 from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
+from metisfl.settings import SettingsError, SettingsReader
+from metisfl.variables import LearnerVariable
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError
 from metisfl_learner.process.run import run
-from metisfl_learner.process.settings import Settings, SettingsError
+from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.checks import RaisedError
 from metisfl_learner.user_code.worker import Worker
 
 
 def main() -> int:
-    """Run a learner; returns its exit code (`metisfl_learner.exits`)."""
+    """Run a learner; returns its exit code (`metisfl.exits`)."""
     try:
         settings = Settings.from_environment(os.environ)
     except SettingsError as error:
         for problem in error.problems:
             print(f"metisfl_learner: {problem}", file=sys.stderr)
-        _write_termination_log(error.termination_log, str(error))
+        _write_termination_log(SettingsReader(os.environ).path(LearnerVariable.TERMINATION_LOG), str(error))
         return ExitCode.SETTINGS
     logs.configure(settings.log_format, settings.log_level)
     keep_chunk_memory(one_arena=False)

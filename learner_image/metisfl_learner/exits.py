@@ -1,37 +1,10 @@
-"""Exit codes of a learner process, and the exception that ends it with one."""
+"""The errors that end a learner process, and how much of their text leaves the site."""
 
 from __future__ import annotations
 
-from enum import IntEnum
+from metisfl.exits import LearnerExit
 
-
-class ExitCode(IntEnum):
-    """Exit status of `python -m metisfl_learner`."""
-
-    FINISHED = 0
-    """The controller sent STOP, or the process received SIGTERM or SIGINT."""
-
-    UNEXPECTED = 1
-    """An error in this program. The traceback is in the log."""
-
-    SETTINGS = 2
-    """An environment variable is missing or invalid."""
-
-    ENTRYPOINT = 3
-    """The entrypoint cannot be used: it cannot be imported, has no such class, is not a Learner, or its constructor
-    raised an exception."""
-
-    LEARNER_FAILED = 4
-    """The learner's code raised an exception in a task, or returned an unusable value."""
-
-    REFUSED = 5
-    """The controller refused this learner: unknown group or ordinal, another layout, or another protocol version."""
-
-    UNREACHABLE = 6
-    """The controller was unreachable for METISFL_CONNECT_DEADLINE_SECONDS."""
-
-    UNRESPONSIVE = 7
-    """The learner's code continued with a cancelled task for too long."""
+ExitCode = LearnerExit
 
 
 class ReportedError(Exception):

@@ -7,14 +7,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from metisfl.settings import SettingsError, SettingsReader
 from metisfl.variables import OperatorVariable as Variable
 
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
-
-
-class SettingsError(ValueError):
-    """A setting is missing or invalid."""
 
 
 @dataclass(frozen=True)
@@ -69,43 +66,19 @@ class Settings:
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
-        """Raises SettingsError, which names the variable."""
-        policy = environment.get(Variable.IMAGE_PULL_POLICY, cls.image_pull_policy)
-        if policy not in PULL_POLICIES:
-            raise SettingsError(
-                f"METISFL_IMAGE_PULL_POLICY is {policy!r}; it must be one of {', '.join(PULL_POLICIES)}"
-            )
-        log_format = environment.get(Variable.LOG_FORMAT, cls.log_format)
-        if log_format not in ("json", "text"):
-            raise SettingsError(f"METISFL_LOG_FORMAT is {log_format!r}; it must be json or text")
-        return cls(
-            controller_image=_required(environment, Variable.CONTROLLER_IMAGE),
-            learner_image=_required(environment, Variable.LEARNER_IMAGE),
-            image_pull_policy=policy,
-            log_format=log_format,
-            run_as_user=_user(environment.get(Variable.RUN_AS_USER, str(USER))),
-            metrics_port=_port(environment.get(Variable.METRICS_PORT) or "0"),
-            network=NetworkSettings.parse(environment.get(Variable.NETWORK_POLICIES, "")),
-            namespaces=tuple(part for part in environment.get(Variable.NAMESPACES, "").split(",") if part),
+        """Raises SettingsError, which lists all problems."""
+        reader = SettingsReader(environment)
+        image = "the image that pods run when a Federation names none"
+        settings = cls(
+            controller_image=reader.required(Variable.CONTROLLER_IMAGE, image).strip(),
+            learner_image=reader.required(Variable.LEARNER_IMAGE, image).strip(),
+            image_pull_policy=reader.one_of(Variable.IMAGE_PULL_POLICY, cls.image_pull_policy, *PULL_POLICIES),
+            log_format=reader.log_format(Variable.LOG_FORMAT, "json"),
+            # Set but empty means that the platform chooses the user.
+            run_as_user=reader.integer(Variable.RUN_AS_USER, 1) if Variable.RUN_AS_USER in environment else USER,
+            metrics_port=reader.integer(Variable.METRICS_PORT, 0, 65535) or 0,
+            network=reader.parsed(Variable.NETWORK_POLICIES, None, NetworkSettings.parse, "a JSON object of lists"),
+            namespaces=tuple(part for part in reader.text(Variable.NAMESPACES).split(",") if part),
         )
-
-
-def _user(text: str) -> int | None:
-    if not text:
-        return None
-    if not (text.isascii() and text.isdigit() and 0 < int(text) < 2**31):
-        raise SettingsError(f"METISFL_RUN_AS_USER is {text!r}; it must be a number above 0, or empty")
-    return int(text)
-
-
-def _port(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and int(text) < 65536):
-        raise SettingsError(f"METISFL_METRICS_PORT is {text!r}; it must be a port, or 0 for none")
-    return int(text)
-
-
-def _required(environment: Mapping[str, str], name: str) -> str:
-    value = environment.get(name, "").strip()
-    if not value:
-        raise SettingsError(f"{name} is not set; it names the image that pods run when a Federation names none")
-    return value
+        reader.check()
+        return settings

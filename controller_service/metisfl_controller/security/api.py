@@ -16,11 +16,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from metisfl.api.access import TOKEN_HEADER
 from metisfl.api.security import AuditDocument
+from metisfl.settings import SettingsError
 from metisfl.spec.security import LearnerId
 from metisfl.variables import ControllerVariable
 from metisfl_controller.security.audit import AuditEntry
 from metisfl_controller.security.setup import Security
-from metisfl_controller.settings import SettingsError, text_in
+from metisfl_controller.settings import text_in
 
 OPEN = frozenset({"/", "/healthz", "/readyz", "/metrics"})
 """Paths that need no token."""

@@ -10,6 +10,7 @@ import grpc
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.settings import SettingsError
 from metisfl.spec import FederationSpec
 from metisfl_controller.clock import Clock
 from metisfl_controller.security.audit import Action, Audit
@@ -18,7 +19,7 @@ from metisfl_controller.security.enrolment import Enrolment
 from metisfl_controller.security.gate import CertificateGate, Gate, OpenGate
 from metisfl_controller.security.ledger import Issued, Ledger
 from metisfl_controller.security.store import SecurityStore
-from metisfl_controller.settings import Settings, SettingsError
+from metisfl_controller.settings import Settings
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ import grpc
 import grpc.aio
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.settings import SettingsError
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
@@ -22,7 +23,7 @@ from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Capability
 from metisfl_learner.process.run import certificates, join_request
-from metisfl_learner.process.settings import Settings, SettingsError
+from metisfl_learner.process.settings import Settings
 
 
 def main() -> int:

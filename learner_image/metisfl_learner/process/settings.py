@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import json
-import logging
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.logs import LogFormat
+from metisfl.settings import SettingsReader
 from metisfl.variables import LearnerVariable as Variable
 
 CONNECT_DEADLINE_SECONDS = 300.0
-
-
-class SettingsError(ValueError):
-    """Environment variables are missing or invalid. `problems` has one line for each."""
-
-    def __init__(self, problems: list[str], termination_log: Path | None) -> None:
-        super().__init__("; ".join(problems))
-        self.problems = tuple(problems)
-        self.termination_log = termination_log
 
 
 @dataclass(frozen=True)
@@ -81,106 +72,57 @@ class Settings:
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
         """Raises SettingsError, which lists all problems."""
-        reader = _Reader(environment)
+        reader = SettingsReader(environment)
         settings = cls(
-            controller=reader.matching(Variable.CONTROLLER, r".+:[0-9]{1,5}", "host:port"),
-            entrypoint=reader.matching(Variable.ENTRYPOINT, r"[\w.]+:\w+", "module:Class"),
-            group=reader.matching(Variable.GROUP, r".+", "the name of a learner group"),
-            ordinal=reader.ordinal(),
+            controller=reader.required(Variable.CONTROLLER, "host:port", r".+:[0-9]{1,5}"),
+            entrypoint=reader.required(Variable.ENTRYPOINT, "module:Class", r"[\w.]+:\w+"),
+            group=reader.required(Variable.GROUP, "the name of a learner group", r".+"),
+            ordinal=_ordinal(reader),
             state_dir=reader.path(Variable.STATE_DIR),
-            tls_dir=reader.tls_dir(),
-            instance=environment.get(Variable.INSTANCE, ""),
-            parameters=reader.parameters(),
-            park_after_stop=reader.one_of(Variable.PARK_AFTER_STOP, "false", "true", "false") == "true",
-            share_errors=reader.one_of(Variable.SHARE_ERRORS, "false", "true", "false") == "true",
-            share_metrics=reader.one_of(Variable.SHARE_METRICS, "true", "true", "false") == "true",
+            tls_dir=reader.path(Variable.TLS_DIR),
+            instance=reader.text(Variable.INSTANCE),
+            parameters=_parameters(reader),
+            park_after_stop=reader.flag(Variable.PARK_AFTER_STOP),
+            share_errors=reader.flag(Variable.SHARE_ERRORS),
+            share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
             identity=reader.path(Variable.IDENTITY),
             peers=reader.path(Variable.PEERS),
             termination_log=reader.path(Variable.TERMINATION_LOG),
             connect_deadline_seconds=reader.seconds(Variable.CONNECT_DEADLINE_SECONDS, CONNECT_DEADLINE_SECONDS),
-            log_format="json" if reader.one_of(Variable.LOG_FORMAT, "text", "json", "text") == "json" else "text",
-            log_level=reader.one_of(Variable.LOG_LEVEL, "INFO", *logging.getLevelNamesMapping()),
+            log_format=reader.log_format(Variable.LOG_FORMAT, "text"),
+            log_level=reader.log_level(Variable.LOG_LEVEL),
         )
         if (settings.identity is None) != (settings.peers is None):
             reader.problems.append("METISFL_IDENTITY and METISFL_PEERS must be set together")
-        if reader.problems:
-            raise SettingsError(reader.problems, settings.termination_log)
+        if settings.tls_dir is not None and settings.state_dir is None:
+            reader.problems.append("METISFL_STATE_DIR is not set; with METISFL_TLS_DIR it keeps the learner's own key")
+        reader.check()
         return settings
 
 
-class _Reader:
-    """Reads variables and collects problems. Returns a placeholder for invalid values."""
-
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        self._environment = environment
-        self.problems: list[str] = []
-
-    def matching(self, name: str, pattern: str, expected: str) -> str:
-        value = self._environment.get(name, "")
-        if not value:
-            self.problems.append(f"{name} is not set; it must be {expected}")
-        elif not re.fullmatch(pattern, value):
-            self.problems.append(f"{name} is '{value}'; it must be {expected}")
-        return value
-
-    def tls_dir(self) -> Path | None:
-        """METISFL_TLS_DIR, which needs a folder for the learner's own key."""
-        folder = self.path(Variable.TLS_DIR)
-        if folder is not None and self.path(Variable.STATE_DIR) is None:
-            self.problems.append("METISFL_STATE_DIR is not set; with METISFL_TLS_DIR it keeps the learner's own key")
-        return folder
-
-    def ordinal(self) -> int | None:
-        """METISFL_LEARNER_ORDINAL, or the number at the end of METISFL_POD_NAME."""
-        text = self._environment.get(Variable.ORDINAL, "")
-        if text:
-            if text.isdecimal():
-                return int(text)
-            self.problems.append(f"METISFL_LEARNER_ORDINAL is '{text}'; it must be a number from 0")
-            return 0
-        pod = self._environment.get(Variable.POD_NAME, "")
-        found = re.search(r"-([0-9]+)$", pod)
-        if found:
-            return int(found.group(1))
-        if not pod and self.path(Variable.TLS_DIR) is not None:
-            return None
-        self.problems.append(
-            f"METISFL_POD_NAME is '{pod}'; it must end in -<ordinal>"
-            if pod
-            else (
-                "neither METISFL_LEARNER_ORDINAL nor METISFL_POD_NAME is set; set one of them to give the "
-                "learner's ordinal"
-            )
+def _ordinal(reader: SettingsReader) -> int | None:
+    """METISFL_LEARNER_ORDINAL, or the number at the end of METISFL_POD_NAME."""
+    if reader.text(Variable.ORDINAL):
+        return reader.integer(Variable.ORDINAL, 0)
+    pod = reader.text(Variable.POD_NAME)
+    if found := re.search(r"-([0-9]+)$", pod):
+        return int(found.group(1))
+    if pod:
+        reader.problems.append(f"METISFL_POD_NAME is '{pod}'; it must end in -<ordinal>")
+    elif reader.path(Variable.TLS_DIR) is None:
+        reader.problems.append(
+            "neither METISFL_LEARNER_ORDINAL nor METISFL_POD_NAME is set; set one of them to give the learner's ordinal"
         )
-        return 0
+    return None
 
-    def parameters(self) -> dict[str, str]:
-        """METISFL_PARAMETERS, a JSON object of text."""
-        text = self._environment.get(Variable.PARAMETERS, "") or "{}"
-        try:
-            found = json.loads(text)
-        except ValueError:
-            found = None
-        if isinstance(found, dict) and all(isinstance(value, str) for value in found.values()):
-            return found
-        self.problems.append('METISFL_PARAMETERS must be a JSON object of text, such as {"data": "/data"}')
-        return {}
 
-    def path(self, name: str) -> Path | None:
-        value = self._environment.get(name, "")
-        return Path(value) if value else None
-
-    def one_of(self, name: str, default: str, *allowed: str) -> str:
-        value = self._environment.get(name, "") or default
-        if value not in allowed:
-            self.problems.append(f"{name} is '{value}'; it must be one of {', '.join(allowed)}")
-        return value
-
-    def seconds(self, name: str, default: float) -> float:
-        text = self._environment.get(name, "")
-        if not text:
-            return default
-        if not re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) or float(text) <= 0:
-            self.problems.append(f"{name} is '{text}'; it must be a number of seconds above 0")
-            return default
-        return float(text)
+def _parameters(reader: SettingsReader) -> dict[str, str]:
+    """METISFL_PARAMETERS. An invalid value is not repeated in the message, because it may contain passwords."""
+    try:
+        found = json.loads(reader.text(Variable.PARAMETERS) or "{}")
+    except ValueError:
+        found = None
+    if isinstance(found, dict) and all(isinstance(value, str) for value in found.values()):
+        return found
+    reader.problems.append('METISFL_PARAMETERS must be a JSON object of text, such as {"data": "/data"}')
+    return {}

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from metisfl_operator.names import LABEL_COMPONENT, LEARNER
+from metisfl.exits import ControllerExit, LearnerExit
+from metisfl_operator.names import AGGREGATOR, LABEL_COMPONENT, LEARNER
 from metisfl_operator.reconcile.problem import Problem
-from metisfl_operator.reconcile.reasons import CONTROLLER_EXITS, LEARNER_EXITS, Reason
+from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest
 
 _WAITING = {
@@ -105,7 +106,7 @@ def _of_container(pod: Manifest, status: Manifest) -> Problem | None:
         return _container_problem(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
     if ended.get("reason") in ("ContainerCannotRun", "StartError"):
         return _container_problem(pod, Reason.CONTAINER_CONFIG_INVALID, words)
-    return _container_problem(pod, _exits(pod).get(code, Reason.CRASHED), f"exit code {code}: {words or 'no message'}")
+    return _container_problem(pod, _exit_reason(pod, status, code), f"exit code {code}: {words or 'no message'}")
 
 
 def _last_output(log: str) -> str:
@@ -142,9 +143,11 @@ def _runs(pod: Manifest) -> bool:
     return any("running" in status.get("state", {}) for status in pod.get("status", {}).get("containerStatuses", []))
 
 
-def _exits(pod: Manifest) -> Mapping[int, Reason]:
-    labels = pod["metadata"].get("labels", {})
-    return LEARNER_EXITS if labels.get(LABEL_COMPONENT) == LEARNER else CONTROLLER_EXITS
+def _exit_reason(pod: Manifest, container: Manifest, code: int) -> Reason:
+    # An aggregator is a learner process in the pod of its group's controller.
+    component = pod["metadata"].get("labels", {}).get(LABEL_COMPONENT)
+    statuses = LearnerExit if component == LEARNER or container.get("name") == AGGREGATOR else ControllerExit
+    return Reason(statuses(code).reason)
 
 
 def _container_problem(of: Manifest, reason: Reason, words: str) -> Problem:

@@ -108,15 +108,3 @@ class Reason(StrEnum):
     """The federation has failed. The condition Failed contains the controller's reason."""
     WAITING_FOR_CONTROLLER = "WaitingForController"
     """The controller is starting."""
-
-
-# The documented exit codes of the controller and learners, as reasons.
-LEARNER_EXITS = {
-    2: Reason.SETTINGS_INVALID,
-    3: Reason.ENTRYPOINT_INVALID,
-    4: Reason.LEARNER_CODE_FAILED,
-    5: Reason.LEARNER_REFUSED,
-    6: Reason.CONTROLLER_UNREACHABLE,
-    7: Reason.LEARNER_UNRESPONSIVE,
-}
-CONTROLLER_EXITS = {2: Reason.SETTINGS_INVALID, 3: Reason.STATE_UNUSABLE}

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_controller.settings import SettingsError
+from metisfl.settings import SettingsError
 
 Environments = Callable[..., dict[str, str]]
 
@@ -36,8 +36,8 @@ def run(environment: dict[str, str]) -> tuple[int, str]:
     ("changes", "words"),
     [
         ({"METISFL_STATE_DIR": ""}, "metisfl_controller: METISFL_STATE_DIR is not set"),
-        ({"METISFL_HTTP_ADDRESS": "8080"}, "METISFL_HTTP_ADDRESS=8080: expected host:port"),
-        ({"METISFL_LOG_LEVEL": "loud"}, "METISFL_LOG_LEVEL=LOUD: expected one of DEBUG"),
+        ({"METISFL_HTTP_ADDRESS": "8080"}, "METISFL_HTTP_ADDRESS is '8080'; it must be host:port"),
+        ({"METISFL_LOG_LEVEL": "loud"}, "METISFL_LOG_LEVEL is 'loud'; it must be one of DEBUG"),
         ({"METISFL_FEDERATION_FILE": "/no/such/file"}, "METISFL_FEDERATION_FILE=/no/such/file: No such file"),
         ({"METISFL_PARTITION_PLAN": "/no/such/file"}, "METISFL_PARTITION_PLAN=/no/such/file: No such file"),
     ],

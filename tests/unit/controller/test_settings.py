@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from metisfl.settings import SettingsError
 from metisfl_controller.cpus import available_cpus
-from metisfl_controller.settings import Address, Settings, SettingsError
+from metisfl_controller.settings import Address, Settings
 
 NEEDED = {"METISFL_FEDERATION_FILE": "/f.yaml", "METISFL_STATE_DIR": "/state"}
 
@@ -89,8 +90,8 @@ def test_threads_are_at_most_the_cpus_there_are() -> None:
 
 
 @pytest.mark.parametrize("text", ["0.0.0.0:1", "[::]:50051", "localhost:80"])
-def test_an_address_reads_as_it_was_written(text: str) -> None:
-    assert str(Address.parse("X", text)) == text
+def test_a_parsed_address_is_printed_unchanged(text: str) -> None:
+    assert str(Address.parse(text)) == text
 
 
 # ---- CPUs, from cgroup files as kernels write them

@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
+from metisfl.settings import SettingsError
 from metisfl.spec import Federation
 from metisfl_operator.names import labels
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.network import network_policies
-from metisfl_operator.settings import NetworkSettings, Settings, SettingsError
+from metisfl_operator.settings import NetworkSettings, Settings
 
 Build = Callable[..., Federation]
 

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from metisfl_learner.exits import ExitCode
+from metisfl_operator.names import AGGREGATOR, CONTROLLER, LABEL_COMPONENT
 from metisfl_operator.reconcile.pods import Problem, learner_id, pod_problem, ready, summary, workload_rejection
-from metisfl_operator.reconcile.reasons import LEARNER_EXITS, Reason
+from metisfl_operator.reconcile.reasons import Reason
 
 
 def pod(component: str = "learner", **status: Any) -> dict[str, Any]:
@@ -47,6 +48,25 @@ def test_an_image_that_cannot_be_had(word: str) -> None:
     found = pod_problem(pod(**container(state={"waiting": {"reason": word, "message": "not there"}})))
     assert found is not None
     assert (found.reason, found.message) == (Reason.IMAGE_PULL_FAILED, "demo-a-0: image img:1: not there")
+
+
+LEARNER_EXITS = {
+    2: Reason.SETTINGS_INVALID,
+    3: Reason.ENTRYPOINT_INVALID,
+    4: Reason.LEARNER_CODE_FAILED,
+    5: Reason.LEARNER_REFUSED,
+    6: Reason.CONTROLLER_UNREACHABLE,
+    7: Reason.LEARNER_UNRESPONSIVE,
+}
+
+
+@pytest.mark.parametrize(("code", "reason"), [*LEARNER_EXITS.items(), (99, Reason.CRASHED)])
+def test_an_aggregator_in_a_controller_pod_has_the_exit_reasons_of_a_learner(code: int, reason: Reason) -> None:
+    aggregator = {"name": AGGREGATOR, "lastState": {"terminated": {"exitCode": code}}}
+    metadata = {"name": "root-north-0-controller-0", "labels": {LABEL_COMPONENT: CONTROLLER}}
+    problem = pod_problem({"metadata": metadata, "status": {"containerStatuses": [aggregator]}})
+    assert problem is not None
+    assert problem.reason is reason
 
 
 @pytest.mark.parametrize(("code", "reason"), LEARNER_EXITS.items())

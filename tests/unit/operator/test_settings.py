@@ -2,7 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from metisfl_operator.settings import Settings, SettingsError
+from metisfl.settings import SettingsError
+from metisfl_operator.settings import Settings
 
 LEAST = {"METISFL_CONTROLLER_IMAGE": "c:1", "METISFL_LEARNER_IMAGE": "l:1"}
 
@@ -27,6 +28,6 @@ def test_namespaces() -> None:
         ({"METISFL_NETWORK_POLICIES": '{"dnsPorts": ["dns"]}'}, "dnsPorts must be a list of ports"),
     ],
 )
-def test_what_is_wrong_is_named(change: dict[str, str], words: str) -> None:
+def test_the_error_names_the_invalid_variable(change: dict[str, str], words: str) -> None:
     with pytest.raises(SettingsError, match=words):
         Settings.from_environment(LEAST | change)

@@ -6,27 +6,10 @@ import signal
 from dataclasses import dataclass
 
 from metisfl.backoff import Backoff
+from metisfl.exits import ControllerExit, ExitStatus, LearnerExit
 
 MAX_RESTARTS = 5
 BACKOFF = Backoff(first=1.0, longest=30.0)
-
-_LEARNER_EXITS = {
-    1: "an unexpected error",
-    2: "its settings are invalid",
-    3: "its entrypoint cannot be loaded",
-    4: "its code raised an error",
-    5: "the controller refused it",
-    6: "it could not reach the controller",
-    7: "its code hangs",
-}
-_CONTROLLER_EXITS = {
-    0: "it was stopped",
-    1: "an unexpected error",
-    2: "its settings or the federation are invalid",
-    3: "its state directory cannot be used, or another controller uses it",
-}
-_TEMPORARY = (6, 7)
-"""Exit codes of learners for problems that may be temporary."""
 
 
 @dataclass(frozen=True)
@@ -57,9 +40,9 @@ Verdict = Restart | Fatal | Abandon
 def decide_learner(exit_code: int, restarts: int) -> Restart | Fatal:
     """A learner has exited before the end of the federation: because of a signal, or with an exit code that gives the
     reason."""
-    if exit_code > 0 and exit_code not in _TEMPORARY:
-        return Fatal(_why(exit_code, _LEARNER_EXITS))
-    return _restart(_why(exit_code, _LEARNER_EXITS) if exit_code else "it was stopped", restarts)
+    if exit_code > 0 and not LearnerExit(exit_code).temporary:
+        return Fatal(_why(exit_code, LearnerExit))
+    return _restart(_why(exit_code, LearnerExit) if exit_code else LearnerExit.FINISHED.meaning, restarts)
 
 
 def decide_evaluator(exit_code: int, restarts: int) -> Restart | Abandon:
@@ -71,7 +54,7 @@ def decide_evaluator(exit_code: int, restarts: int) -> Restart | Abandon:
 def decide_controller(exit_code: int, restarts: int) -> Restart | Fatal:
     """The controller has exited before the end of the run. If it was killed by a signal, it continues from its last
     commit."""
-    why = _why(exit_code, _CONTROLLER_EXITS)
+    why = _why(exit_code, ControllerExit)
     return _restart(why, restarts) if exit_code < 0 else Fatal(why)
 
 
@@ -81,9 +64,9 @@ def _restart(why: str, restarts: int) -> Restart | Fatal:
     return Restart(BACKOFF.delay(restarts), why)
 
 
-def _why(exit_code: int, meanings: dict[int, str]) -> str:
+def _why(exit_code: int, statuses: type[ExitStatus]) -> str:
     if exit_code >= 0:
-        return f"{meanings.get(exit_code, 'an unexpected error')} (exit status {exit_code})"
+        return f"{statuses(exit_code).meaning} (exit status {exit_code})"
     try:
         name = signal.Signals(-exit_code).name
     except ValueError:

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from metisfl_learner.process.settings import Settings, SettingsError
+from metisfl.settings import SettingsError
+from metisfl_learner.process.settings import Settings
 
 MINIMAL = {
     "METISFL_CONTROLLER": "controller.example:50051",
@@ -74,7 +75,7 @@ def test_problems_name_the_variable_and_what_is_allowed(environment: dict[str, s
     assert problem in caught.value.problems[0]
 
 
-def test_all_problems_are_told_at_once() -> None:
+def test_all_problems_are_reported_at_once() -> None:
     with pytest.raises(SettingsError) as caught:
         Settings.from_environment({})
     assert len(caught.value.problems) == 4

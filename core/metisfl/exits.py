@@ -1,0 +1,70 @@
+"""Exit statuses of the controller and of learners.
+
+The processes return them, `metisfl run` decides by them whether to restart a process, and the operator reports them in
+conditions.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Self
+
+
+class ExitStatus(IntEnum):
+    """An exit status with its meaning."""
+
+    meaning: str
+    """Why the process ended, as part of a sentence."""
+    reason: str
+    """The reason in a condition of the Federation."""
+    temporary: bool
+    """Whether the problem may be gone after a restart."""
+
+    def __new__(cls, status: int, meaning: str = "", reason: str = "Crashed", temporary: bool = False) -> Self:
+        member = int.__new__(cls, status)
+        member._value_ = status
+        member.meaning, member.reason, member.temporary = meaning, reason, temporary
+        return member
+
+    @classmethod
+    def _missing_(cls, value: object) -> Self:
+        """Libraries and users' code can end a process with any status."""
+        return cls["UNEXPECTED"]
+
+
+class ControllerExit(ExitStatus):
+    """Exit status of `python -m metisfl_controller`."""
+
+    FINISHED = 0, "it was stopped"
+    UNEXPECTED = 1, "an unexpected error"
+    SETTINGS = 2, "its settings or the federation are invalid", "SettingsInvalid"
+    STATE = 3, "its state directory cannot be used, or another controller uses it", "StateUnusable"
+
+
+class LearnerExit(ExitStatus):
+    """Exit status of `python -m metisfl_learner`, which also runs evaluators and aggregators."""
+
+    FINISHED = 0, "it was stopped"
+    """The controller sent STOP, or the process received SIGTERM or SIGINT."""
+
+    UNEXPECTED = 1, "an unexpected error"
+    """An error in this program. The traceback is in the log."""
+
+    SETTINGS = 2, "its settings are invalid", "SettingsInvalid"
+    """An environment variable is missing or invalid."""
+
+    ENTRYPOINT = 3, "its entrypoint cannot be loaded", "EntrypointInvalid"
+    """The entrypoint cannot be imported, has no such class, is not a Learner, or its constructor raised an
+    exception."""
+
+    LEARNER_FAILED = 4, "its code raised an error", "LearnerCodeFailed"
+    """The learner's code raised an exception in a task, or returned an unusable value."""
+
+    REFUSED = 5, "the controller refused it", "LearnerRefused"
+    """Unknown group or ordinal, another layout, or another protocol version."""
+
+    UNREACHABLE = 6, "it could not reach the controller", "ControllerUnreachable", True
+    """The controller was unreachable for METISFL_CONNECT_DEADLINE_SECONDS."""
+
+    UNRESPONSIVE = 7, "its code hangs", "LearnerUnresponsive", True
+    """The learner's code continued with a cancelled task for too long."""

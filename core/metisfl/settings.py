@@ -1,0 +1,108 @@
+"""Parses the environment variables of the controller, learners and the operator (`metisfl.variables`).
+
+It does not use pydantic, whose import would delay the start of every learner.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TypeVar
+
+from metisfl.logs import LogFormat
+
+T = TypeVar("T")
+
+_MAX_INTEGER = 2**31 - 1
+
+
+class SettingsError(ValueError):
+    """Settings are missing or invalid. `problems` has one line for each, which names the variable."""
+
+    def __init__(self, *problems: str) -> None:
+        super().__init__("; ".join(problems))
+        self.problems = problems
+
+
+class SettingsReader:
+    """Reads variables and collects their problems, so that `check` can report all of them at once.
+
+    An empty variable counts as not set. For an invalid one, the methods return the default. `expected` completes the
+    sentence "it must be …".
+    """
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._environment = environment
+        self.problems: list[str] = []
+
+    def check(self) -> None:
+        """Raises SettingsError if there were problems."""
+        if self.problems:
+            raise SettingsError(*self.problems)
+
+    def text(self, name: str) -> str:
+        return self._environment.get(name, "")
+
+    def parsed(self, name: str, default: T, parse: Callable[[str], T], expected: str) -> T:
+        """`parse` raises ValueError for an invalid value, or SettingsError if it has a more exact message."""
+        text = self.text(name)
+        try:
+            return parse(text) if text else default
+        except SettingsError as error:
+            self.problems += error.problems
+        except ValueError:
+            self.problems.append(f"{name} is {text!r}; it must be {expected}")
+        return default
+
+    def required(self, name: str, expected: str, pattern: str = r"(?s).+") -> str:
+        if not self.text(name).strip():
+            self.problems.append(f"{name} is not set; it must be {expected}")
+            return ""
+        return self.parsed(name, "", lambda text: _matching(pattern, text), expected)
+
+    def path(self, name: str) -> Path | None:
+        return Path(text) if (text := self.text(name)) else None
+
+    def one_of(self, name: str, default: str, *allowed: str) -> str:
+        return self.parsed(name, default, lambda text: allowed[allowed.index(text)], f"one of {', '.join(allowed)}")
+
+    def flag(self, name: str, *, default: bool = False) -> bool:
+        return self.one_of(name, str(default).lower(), "true", "false") == "true"
+
+    def integer(self, name: str, minimum: int, maximum: int = _MAX_INTEGER) -> int | None:
+        expected = f"a number from {minimum}" + (f" to {maximum}" if maximum < _MAX_INTEGER else "")
+        return self.parsed(name, None, lambda text: parse_integer(text, minimum, maximum), expected)
+
+    def seconds(self, name: str, default: float) -> float:
+        return self.parsed(name, default, _seconds, "a number of seconds above 0")
+
+    def log_format(self, name: str, default: LogFormat) -> LogFormat:
+        return "json" if self.one_of(name, default, "json", "text") == "json" else "text"
+
+    def log_level(self, name: str) -> str:
+        levels = "|".join(logging.getLevelNamesMapping())
+        expected = "one of DEBUG, INFO, WARNING, ERROR, CRITICAL"
+        return self.parsed(name, "INFO", lambda text: _matching(levels, text.upper()), expected)
+
+
+def parse_integer(text: str, minimum: int, maximum: int) -> int:
+    """Raises ValueError unless the text consists of ASCII digits and is within the limits."""
+    number = int(_matching(r"[0-9]+", text))
+    if not minimum <= number <= maximum:
+        raise ValueError(text)
+    return number
+
+
+def _seconds(text: str) -> float:
+    seconds = float(_matching(r"[0-9]+(\.[0-9]+)?", text))
+    if seconds <= 0:
+        raise ValueError(text)
+    return seconds
+
+
+def _matching(pattern: str, text: str) -> str:
+    if not re.fullmatch(pattern, text):
+        raise ValueError(text)
+    return text
