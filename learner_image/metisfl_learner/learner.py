@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 
 from metisfl.logs import ContextLogger
 from metisfl_learner.devices import automatic_device
+from metisfl_learner.pending_warnings import PendingWarnings
 
 Array = NDArray[Any]
 Weights = Mapping[str, Array]
@@ -75,6 +76,18 @@ class LearnerContext:
 
     federation_uid: str = ""
     """Distinguishes this federation from others with the same name."""
+
+    warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
+
+    def warn(self, reason: str, message: str, *, private: str = "") -> None:
+        """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.
+
+        `reason`: a fixed name in CamelCase, such as "RowsDropped". It is always sent. Raises ValueError for other text.
+        `message`: what happened and what to do. External sites send it only with `--share-errors`.
+        `private`: more text for the learner's log, which is never sent. Values from data or updates belong here.
+        """
+        if self.warnings.add(reason, message):
+            self.logger.warning("%s", f"{message} ({private})" if private else message)
 
     def integer(self, name: str, default: int) -> int:
         """A parameter as int. Raises ParameterError if it is not one."""

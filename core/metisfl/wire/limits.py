@@ -26,5 +26,9 @@ MAX_COUNT = 1 << 48
 MAX_HELD_TASKS = 16
 MAX_ERROR_CHARACTERS = 4_000
 
+WARNING_REASON = r"[A-Z][A-Za-z0-9]{0,62}"
+MAX_WARNING_CHARACTERS = 600
+MAX_WARNINGS_PER_LEARNER = 32
+
 ALIGNMENT = 64
 """Segments are aligned to a cache line, which also suits the widest vector instructions."""

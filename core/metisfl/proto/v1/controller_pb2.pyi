@@ -489,6 +489,7 @@ class LearnerMessage(_message.Message):
     EVALUATION_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     MASKING_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def ready(self) -> Global___Ready: ...
     @_builtins.property
@@ -499,6 +500,10 @@ class LearnerMessage(_message.Message):
     def failure(self) -> Global___TaskFailure: ...
     @_builtins.property
     def masking(self) -> Global___MaskingReply: ...
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___LearnerWarning]:
+        """Any message can carry warnings. They are not a kind of message, because older controllers refuse unknown kinds."""
+
     def __init__(
         self,
         *,
@@ -507,16 +512,56 @@ class LearnerMessage(_message.Message):
         evaluation: Global___Evaluation | None = ...,
         failure: Global___TaskFailure | None = ...,
         masking: Global___MaskingReply | None = ...,
+        warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["ready", "heartbeat", "evaluation", "failure", "masking"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
 Global___LearnerMessage: _TypeAlias = LearnerMessage  # noqa: Y015
+
+@_typing.final
+class LearnerWarning(_message.Message):
+    """A problem that does not stop the learner, for whoever runs the federation. Sending it again has no effect."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REASON_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    ROUND_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    ROUNDS_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """CamelCase."""
+    message: _builtins.str
+    """Empty if the site does not share such text."""
+    round: _builtins.int
+    """The latest round in which it occurred; 0 before the learner's first round."""
+    member: _builtins.str
+    """From aggregators: the learner of the group that it is about, and the number of the group's rounds in which it
+    occurred.
+    """
+    rounds: _builtins.int
+    def __init__(
+        self,
+        *,
+        reason: _builtins.str = ...,
+        message: _builtins.str = ...,
+        round: _builtins.int = ...,
+        member: _builtins.str = ...,
+        rounds: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member", b"member", "message", b"message", "reason", b"reason", "round", b"round", "rounds", b"rounds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LearnerWarning: _TypeAlias = LearnerWarning  # noqa: Y015
 
 @_typing.final
 class MaskingStep(_message.Message):

@@ -1,0 +1,57 @@
+"""The warnings of a learner, until its session sends them to the controller."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Protocol
+
+from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+
+
+class Warn(Protocol):
+    """The type of `LearnerContext.warn`."""
+
+    def __call__(self, reason: str, message: str, *, private: str = "") -> None: ...
+
+
+@dataclass(frozen=True)
+class PendingWarning:
+    """The fields of `LearnerWarning` in controller.proto."""
+
+    reason: str
+    message: str
+    round: int
+    member: str = ""
+    rounds: int = 0
+
+
+class PendingWarnings:
+    """The latest warning for each reason.
+
+    Any thread may add one. It relies on atomic operations of `dict` and has no lock, so that users' code can copy and
+    pickle its LearnerContext.
+    """
+
+    def __init__(self) -> None:
+        self.round = 0
+        """The round of the learner's latest training task."""
+        self._latest: dict[tuple[str, str], PendingWarning] = {}
+
+    def add(self, reason: str, message: str, *, member: str = "", rounds: int = 0) -> bool:
+        """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase."""
+        if not re.fullmatch(WARNING_REASON, reason):
+            raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
+        before = self._latest.get((reason, member))
+        if before is not None or len(self._latest) < MAX_WARNINGS_PER_LEARNER:
+            self._latest[reason, member] = PendingWarning(reason, message, self.round, member, rounds)
+        return before is None or before.message != message
+
+    @property
+    def latest(self) -> list[PendingWarning]:
+        return list(self._latest.copy().values())
+
+    @property
+    def messages(self) -> dict[str, str]:
+        """The latest message for each reason."""
+        return {warning.reason: warning.message for warning in self.latest}
