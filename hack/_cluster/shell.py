@@ -19,7 +19,7 @@ Argument = str | Path
 
 def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
     """This process's environment, with the folders of system tools on the path (a plain `su` leaves them out)."""
-    path = os.environ.get("PATH", "/usr/bin:/bin").split(os.pathsep)
+    path = (os.environ.get("PATH") or "/usr/bin:/bin").split(os.pathsep)
     path += [folder for folder in _SYSTEM_FOLDERS if folder not in path]
     return {**os.environ, "PATH": os.pathsep.join(path), **(extra or {})}
 

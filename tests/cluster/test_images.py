@@ -4,8 +4,11 @@ What this uses of the cluster is what the operator relies on: claims with fsGrou
 """
 
 import json
+import os
+import subprocess
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -144,6 +147,33 @@ def test_image_runs_without_root_on_a_read_only_root(
 ) -> None:
     logs = run_to_end(kubectl, restricted, pod(role, images[role], ["python", "-c", LOOK_AROUND + checks]))
     assert json.loads(logs.splitlines()[-1]) == {"user": 10001, "writable": ["/tmp"]}
+
+
+@pytest.fixture
+def derived_image(cluster: Any, images: Mapping[str, str], tmp_path: Path) -> str:
+    """The learner image with one more package, as docs/learners.md describes it, loaded into the cluster."""
+    if os.environ.get("METISFL_TEST_IMAGES"):
+        pytest.skip("images can only be loaded into kind and hack/cluster")
+    name, dockerfile = "localhost/metisfl-learner:derived", tmp_path / "Dockerfile"
+    dockerfile.write_text(f"FROM {images['learner']}\nRUN pip install tabulate==0.9.0\n")
+    if cluster.is_ours:
+        commands = [[Path(__file__).parents[2] / "hack" / "cluster", "image", name, dockerfile, tmp_path]]
+    else:
+        kind = cluster.context.removeprefix("kind-")
+        commands = [["docker", "build", "-t", name, tmp_path], ["kind", "load", "docker-image", "--name", kind, name]]
+    for command in commands:
+        subprocess.run(command, check=True, timeout=900)
+    return name
+
+
+def test_a_learner_finds_a_package_that_a_derived_image_installs(
+    kubectl: Any, restricted: str, derived_image: str
+) -> None:
+    program = "import metisfl_learner, tabulate; print(tabulate.__version__)"
+    manifest = pod("derived", derived_image, ["python", "-c", program])
+    # Some platforms, such as OpenShift, assign another user than the image's.
+    manifest["spec"]["securityContext"]["runAsUser"] = 20002
+    assert run_to_end(kubectl, restricted, manifest).split() == ["0.9.0"]
 
 
 def test_pods_share_a_name_and_keep_a_volume(kubectl: Any, restricted: str, images: Mapping[str, str]) -> None:

@@ -5,7 +5,9 @@ import importlib.machinery
 import importlib.util
 import io
 import json
+import os
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -13,6 +15,7 @@ import time
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest import mock
 
 import pytest
 import yaml
@@ -22,9 +25,9 @@ from hypothesis import strategies as st
 # These modules are a program of their own, not part of the distribution.
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "hack"))
 
-from _cluster import images, node, transfer
+from _cluster import binaries, images, node, shell, transfer
 from _cluster.errors import ClusterError, NotPossibleHereError
-from _cluster.home import Home
+from _cluster.home import DEFAULT_HOME, Home
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -282,6 +285,8 @@ CPU = "--extra-index-url=https://download.pytorch.org/whl/cpu"
     [
         ("+cpu", "", "global.timeout='60'", "linux", [CPU]),
         ("+cu130", "", "", "linux", ["--extra-index-url=https://download.pytorch.org/whl/cu130"]),
+        ("+cpu", "", ":env:.find-links=''\n:env:.index-url=''\nglobal.no-index='false'", "linux", [CPU]),
+        ("+cpu", "", ":env:.find-links=''\n:env:.no-index='1'", "linux", []),
         ("", "", "", "linux", []),
         ("+cpu", "", "", "darwin", []),
         ("+cpu", "", ":env:.find-links='/wheels'", "linux", []),
@@ -295,6 +300,36 @@ def test_torch_is_looked_for_where_its_small_build_is(
 ) -> None:
     found = script("torch-index").options(build, torch_index, configuration, platform)
     assert found == (["--extra-index-url=https://mirror.example/torch"] if expected is None else expected)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="images are built on Linux")
+@pytest.mark.parametrize("arguments", [{}, dict.fromkeys(images.PIP_VARIABLES, "")], ids=["unset", "empty"])
+def test_the_learner_image_finds_torch_if_pip_has_no_settings(arguments: dict[str, str], tmp_path: Path) -> None:
+    """Runs the commands of the Dockerfile's stage `lists`, with only its build arguments in the environment."""
+    stage = dockerfiles()["learner"].partition("FROM tools AS lists")[2].partition("\nFROM ")[0].replace("\\\n", "")
+    for file in ("pyproject.toml", "constraints.txt", "hack/requirements", "hack/torch-index"):
+        shutil.copy(ROOT / file, tmp_path)
+    defaults = dict(re.findall(r'^ARG (\w+)="(.*)"$', stage, re.MULTILINE))
+    bare = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "PIP_CONFIG_FILE": os.devnull}
+    for command in re.findall(r"^RUN (.+)$", stage.replace("/tools/bin/", ""), re.MULTILINE):
+        subprocess.run(command, shell=True, cwd=tmp_path, env=bare | defaults | arguments, check=True, timeout=60)
+    assert CPU in (tmp_path / "requirements.txt").read_text().splitlines()
+    assert re.search(r"^torch==[\d.]+\+cpu$", (tmp_path / "constraints.txt").read_text(), re.MULTILINE)
+
+
+@pytest.mark.parametrize(
+    "names", [(), (*images.PIP_VARIABLES, "METISFL_CLUSTER_HOME", "METISFL_KUBERNETES_VERSION", "PATH")]
+)
+def test_unset_and_empty_variables_select_the_defaults(names: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+    program, command = script("images"), []
+    monkeypatch.setattr(program, "run_visibly", lambda *words, **_: command.extend(words))
+    with mock.patch.dict(os.environ, dict.fromkeys(names, ""), clear=True):
+        program.Docker().build("a:dev", Path("Dockerfile"), [])
+        assert command == ["docker", "build", "-t", "a:dev", "-f", Path("Dockerfile"), ROOT]
+        assert list(images.pip_options(os.environ)) == []
+        assert Home.from_environment(os.environ).root == Path(DEFAULT_HOME)
+        assert binaries.version(os.environ) == binaries.DEFAULT_VERSION
+        assert shell.environment()["PATH"].startswith("/usr/bin:")
 
 
 def test_images_are_named_for_the_registry_that_they_are_pushed_to() -> None:
