@@ -12,8 +12,8 @@ from pathlib import Path
 
 MIXED = (
     "the original MetisFL (the package `metisfl`) is installed in this environment, and its files mix with those of "
-    "metisfl-operator: use an environment of its own, or run\n"
-    "  pip uninstall metisfl && pip install --force-reinstall --no-deps metisfl-operator"
+    "metisfl-operator: use an environment of its own, or run this in the project's checkout:\n"
+    "  pip uninstall metisfl && pip install --force-reinstall --no-deps ."
 )
 
 

@@ -100,3 +100,12 @@ def test_commands_and_options_that_are_shown_exist(page: Path) -> None:
         known = {option for parameter in command.params for option in [*parameter.opts, *parameter.secondary_opts]}
         given = {word.partition("=")[0] for word in rest if re.match(r"--?[a-z]", word)} - {"--help", "-h"}
         assert given <= known, f"metisfl {' '.join(words)}: unknown {', '.join(sorted(given - known))}"
+
+
+def test_nothing_advises_installing_the_project_from_pypi() -> None:
+    """Neither name is this project's there. `name[extra] @ URL` installs from the URL."""
+    by_name = re.compile(r"""(pipx?|uv tool) install\s+(-\S+\s+)*['"]?metisfl(?!\S* @ )""")
+    folders = ("core", "operator", "controller_service", "learner_image", "docs", "examples", "charts", ".github")
+    files = [*ROOT.glob("*.md"), *(file for folder in folders for file in (ROOT / folder).rglob("*"))]
+    texts = [file for file in files if file.suffix in {".py", ".md", ".txt", ".yaml", ".ipynb"}]
+    assert [file for file in texts if by_name.search(file.read_text())] == []

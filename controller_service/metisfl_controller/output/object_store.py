@@ -14,6 +14,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Literal
 
+from metisfl.host.extras import how_to_install
 from metisfl_controller.output.destination import DestinationError, ExistsError, ForbiddenError
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ class ObjectStore:
             from obstore import exceptions
             from obstore.store import from_url
         except ImportError as error:
-            raise DestinationError("obstore is not installed: pip install 'metisfl-operator[output]'") from error
+            raise DestinationError(f"obstore is not installed; {how_to_install('output')}") from error
         self._obstore = obstore
         self._errors = (exceptions.BaseError, OSError, ValueError, NotImplementedError)
         self._forbidden, self._exists = exceptions.PermissionDeniedError, exceptions.AlreadyExistsError

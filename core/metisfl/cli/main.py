@@ -21,6 +21,7 @@ from metisfl.cli.terminal import replace_unsupported_characters
 from metisfl.cli.ui import ui
 from metisfl.cli.validate import validate
 from metisfl.cli.watch import watch
+from metisfl.host.extras import how_to_install
 
 
 class _Commands(click.Group):
@@ -42,7 +43,7 @@ class _Commands(click.Group):
             command: Any = _offered()[name].load()
         except ImportError as error:
             raise click.ClickException(
-                f"`metisfl {name}` needs {error.name}, which is not installed: pip install 'metisfl-operator[local]'"
+                f"`metisfl {name}` needs {error.name}, which is not installed; {how_to_install('local')}"
             ) from error
         return command if isinstance(command, click.Command) else None
 

@@ -9,11 +9,13 @@ LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 
 
 def lacking(extra: str, *modules: str) -> str | None:
-    """`requires …, which is not installed; install …` if a module of an extra is missing."""
+    """`requires …, which is not installed; run …` if a module of an extra is missing."""
     missing = [module for module in modules if find_spec(module) is None]
     if not missing:
         return None
-    return (
-        f"requires {', '.join(missing)}, which is not installed; install metisfl-operator[{extra}]:\n"
-        f"  pip install 'metisfl-operator[{extra}]'"
-    )
+    return f"requires {', '.join(missing)}, which is not installed; {how_to_install(extra)}"
+
+
+def how_to_install(extra: str) -> str:
+    """Advice for a message. It names a path: the project is not on PyPI, where its name could be anyone's package."""
+    return f"run `pip install '.[{extra}]'` in the project's checkout, or with a release's wheel instead of the dot"

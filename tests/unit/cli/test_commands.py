@@ -148,6 +148,4 @@ def test_a_missing_extra_is_named(
     monkeypatch.setattr("metisfl.host.extras.find_spec", lambda name: None if name == missing else find_spec(name))
     result = metisfl(*arguments)
     assert result.exit_code == 1
-    assert (
-        f"this command requires {missing}, which is not installed; install metisfl-operator[{extra}]" in result.output
-    )
+    assert f"this command requires {missing}, which is not installed; run `pip install '.[{extra}]'`" in result.output

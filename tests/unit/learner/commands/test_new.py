@@ -74,4 +74,4 @@ def test_a_folder_that_cannot_be_made_is_named() -> None:
 
 def test_a_framework_that_is_not_installed_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("metisfl.host.extras.find_spec", lambda name: None if name == "torch" else find_spec(name))
-    assert "pip install 'metisfl-operator[torch]'" in new("mine").output
+    assert "pip install '.[torch]'" in new("mine").output
