@@ -12,15 +12,18 @@ import hashlib
 import os
 import re
 import shutil
+import stat
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, MutableMapping, Sequence
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from contextlib import suppress
 from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from metisfl.host.caches import UnsafeFolderError, require_own, temporary_cache, user_cache
+from metisfl.logs import logger
 from metisfl.variables import ControllerVariable as Variable
 from metisfl_controller.libraries import configure_libraries
 
@@ -56,29 +59,54 @@ _RELEASE = re.compile(r"[0-9a-f]{16}")
 
 
 def prepare(environment: MutableMapping[str, str], processor: Path = Path("/proc/cpuinfo")) -> Path:
-    """Choose the folder for this release's kernels below NUMBA_CACHE_DIR, by default in the temporary directory, and
+    """Choose the folder for this release's kernels below NUMBA_CACHE_DIR, by default in the user's cache folder, and
     the processor to compile for. Both are set in the environment, from which Numba reads them.
 
     A new folder starts as a copy of the one in METISFL_KERNEL_SEED, if there is one. Folders of other releases are
     removed if they have not been used for UNUSED_SECONDS. Raises OSError.
     """
-    release = _release()
-    base = Path(
-        environment.get(Variable.KERNEL_CACHE) or Path(tempfile.gettempdir()) / f"metisfl-kernels-{os.getuid()}"
-    )
-    # A child process inherits the folder of its parent.
-    folder = base if base.name == release else base / release
-    if not folder.exists():
-        folder.parent.mkdir(parents=True, exist_ok=True)
-        seed = environment.get(Variable.KERNEL_SEED)
-        if seed and (Path(seed) / release).is_dir():
-            _copy(Path(seed) / release, folder)
-    folder.mkdir(exist_ok=True)
+    folder = _safe_folder(environment)
     _remove_unused(folder)
     environment[Variable.KERNEL_CACHE] = str(folder)
     if Variable.KERNEL_CPU not in environment and _has_baseline(processor):
         environment[Variable.KERNEL_CPU] = BASELINE
         environment[Variable.KERNEL_CPU_FEATURES] = ",".join(f"+{feature}" for feature in sorted(_FEATURES.values()))
+    return folder
+
+
+def _safe_folder(environment: Mapping[str, str]) -> Path:
+    """Numba unpickles what it finds in its cache, so a folder that another user may have made is never used."""
+    seed = environment.get(Variable.KERNEL_SEED)
+    chosen = environment.get(Variable.KERNEL_CACHE)
+    try:
+        return _release_folder(Path(chosen) if chosen else user_cache("kernels", environment), seed)
+    except OSError as error:
+        if chosen and not isinstance(error, UnsafeFolderError):
+            raise
+        logger("metisfl.controller").warning(
+            "compiled kernels are not kept for the next start: %s. Set %s to a folder that only this user can write to",
+            error,
+            Variable.KERNEL_CACHE,
+        )
+        return _release_folder(temporary_cache("kernels"), seed)
+
+
+def _release_folder(base: Path, seed: str | None) -> Path:
+    """Create this release's folder in `base`. Raises UnsafeFolderError and OSError.
+
+    The group may write, and the permissions of `base` are not checked: in a pod, fsGroup makes all files writable for
+    the group, and a volume is often writable for all.
+    """
+    release = _release()
+    # A child process inherits the folder of its parent.
+    folder = base if base.name == release else base / release
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    require_own(folder.parent)
+    if not folder.exists() and seed and (Path(seed) / release).is_dir():
+        _copy(Path(seed) / release, folder)
+    # Readable for all, because root builds the seed of an image.
+    folder.mkdir(mode=0o755, exist_ok=True)
+    require_own(folder, forbidden=stat.S_IWOTH)
     return folder
 
 

@@ -127,7 +127,7 @@ class ControllerVariable(Variable):
         "NUMBA_CACHE_DIR",
         "cache for compiled kernels, with a folder for each release; folders of other releases are deleted when unused "
         "for 30 days",
-        "a folder in the temporary directory",
+        "`metisfl/kernels` in `XDG_CACHE_HOME` or `~/.cache`",
     )
     KERNEL_CPU = (
         "NUMBA_CPU_NAME",

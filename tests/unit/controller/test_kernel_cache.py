@@ -50,6 +50,50 @@ def test_the_folder_belongs_to_the_sources_and_the_compiler(
     assert {folder.parent for folder in folders} == {tmp_path / "cache"}
 
 
+@pytest.mark.parametrize(("variable", "below"), [("HOME", ".cache"), ("XDG_CACHE_HOME", "")])
+def test_the_default_is_a_private_folder_in_the_users_cache(tmp_path: Path, variable: str, below: str) -> None:
+    folder = prepare({"NUMBA_CACHE_DIR": "", "XDG_CACHE_HOME": "", variable: str(tmp_path)})
+    assert folder.parent == tmp_path / below / "metisfl" / "kernels"
+    assert folder.parent.stat().st_mode & 0o777 == 0o700
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder to another user")
+@pytest.mark.parametrize("variable", ["HOME", "NUMBA_CACHE_DIR"])
+@pytest.mark.parametrize("which", [".", ".."])
+def test_a_folder_of_another_user_is_not_used(tmp_path: Path, variable: str, which: str) -> None:
+    os.chown(prepare({variable: str(tmp_path / "a")}) / which, 65534, 65534)
+    assert not prepare({variable: str(tmp_path / "a")}).is_relative_to(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("variable", "which"), [("NUMBA_CACHE_DIR", "."), ("HOME", "."), ("HOME", ".."), ("HOME", "../../..")]
+)
+def test_a_folder_that_others_can_write_to_is_not_used(
+    tmp_path: Path, variable: str, which: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    shared = (prepare({variable: str(tmp_path)}) / which).resolve()
+    shared.chmod(0o777)
+    variables = {variable: str(tmp_path)}
+    folder = prepare(variables)
+    assert not folder.is_relative_to(tmp_path)
+    assert f"other users can write to {shared}." in caplog.text
+    assert prepare(variables) == folder, "child processes use the same folder"
+
+
+def test_without_a_usable_home_the_seed_is_copied_to_a_private_folder(tmp_path: Path) -> None:
+    (prepare({"NUMBA_CACHE_DIR": str(tmp_path)}) / "fold.nbi").write_bytes(b"compiled")
+    folder = prepare({"HOME": os.devnull, "METISFL_KERNEL_SEED": str(tmp_path)})
+    assert (folder / "fold.nbi").read_bytes() == b"compiled"
+    assert folder.parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_a_volume_with_the_permissions_of_fs_group_is_used(tmp_path: Path) -> None:
+    folder = prepare(environment(tmp_path))
+    for path, mode in ((tmp_path, 0o2777), (folder.parent, 0o2775), (folder, 0o2775)):
+        path.chmod(mode)
+    assert prepare(environment(tmp_path)) == folder
+
+
 def test_a_child_process_uses_its_parents_folder(tmp_path: Path, processor: Path) -> None:
     variables = environment(tmp_path)
     folder = prepare(variables, processor)
