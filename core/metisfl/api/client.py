@@ -1,98 +1,129 @@
-"""A client for the REST API of a controller on this machine.
-
-httpx takes a third of a second to import, so that is done when the first client is created.
-"""
+"""The client of a controller's REST API, for local runs, cluster commands, the operator and aggregators."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
+from http import HTTPStatus
 from pathlib import Path
-from types import TracebackType
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import Generic, TypeVar
 
-from pydantic import TypeAdapter
+from pydantic import TypeAdapter, ValidationError
 
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
 from metisfl.api.access import token_headers
 from metisfl.api.documents import MAX_ACTIVITIES
+from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
+from metisfl.api.transport import ControllerApiError, Request, Response, StatusError
 from metisfl.host.downloads import SHA256_HEADER, save
 
-if TYPE_CHECKING:
-    import httpx
-
 T = TypeVar("T")
-
-_TIMEOUT_SECONDS = 5.0
-_CHUNK_BYTES = 1 << 20
+R = TypeVar("R", bound=Response)
 
 
-class UnreachableError(Exception):
-    """The controller did not respond, or sent an unexpected response."""
+class DocumentError(ControllerApiError):
+    """The response is not the expected document."""
 
 
-def http_client(address: str, token: str | None, timeout_seconds: float) -> httpx.Client:
-    """For a controller on this machine. `address`: host:port. `timeout_seconds`: for each part of a response."""
-    import httpx
-
-    # Proxies from the environment are not for loopback connections.
-    return httpx.Client(
-        base_url=f"http://{address}", headers=token_headers(token), timeout=timeout_seconds, trust_env=False
-    )
+def read_token(file: Path) -> str:
+    """The API token in a file. Raises ControllerApiError."""
+    try:
+        return file.read_text(encoding="utf-8-sig").strip()
+    except (OSError, ValueError) as error:
+        raise ControllerApiError(f"the API token cannot be read from {file}: {error}") from error
 
 
-class ControllerClient:
-    """Context manager for one connection to `address`, host:port. `token`: the token that the REST API needs."""
+@dataclass(frozen=True)
+class ControllerClient(Generic[R]):
+    """All methods raise the errors of `transport`, and those that return documents also DocumentError."""
 
-    def __init__(self, address: str, token: str | None = None) -> None:
-        self._http = http_client(address, token, _TIMEOUT_SECONDS)
+    transport: Callable[[Request], R]
+    token: Callable[[], str | None]
+    """Called for each request, because the token can be replaced while a controller runs."""
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.close()
-
-    def close(self) -> None:
-        self._http.close()
+    # ---- status and history
 
     def federation(self) -> FederationDocument:
-        """Raises UnreachableError, as every method here."""
-        return self._read("/v1/federation", TypeAdapter(FederationDocument))
+        return self._read(Request("GET", "/v1/federation"), FederationDocument)
 
     def rounds(self, after: int, limit: int) -> list[RoundDocument]:
         """Rounds with numbers above `after`, oldest first, at most `limit`."""
-        return self._read("/v1/rounds", TypeAdapter(list[RoundDocument]), {"after": after, "limit": limit})
+        return self._read(Request("GET", "/v1/rounds", {"after": after, "limit": limit}), list[RoundDocument])
 
     def evaluations(self, since: int, limit: int) -> list[EvaluationDocument]:
         """Metrics of each learner, for at most `limit` versions from `since` on."""
-        return self._read("/v1/evaluations", TypeAdapter(list[EvaluationDocument]), {"since": since, "limit": limit})
-
-    def models(self) -> list[ModelDocument]:
-        return self._read("/v1/models", TypeAdapter(list[ModelDocument]))
+        return self._read(Request("GET", "/v1/evaluations", {"since": since, "limit": limit}), list[EvaluationDocument])
 
     def activities(self) -> list[ActivityDocument]:
-        """The newest that the controller knows, oldest first."""
-        return self._read("/v1/activities", TypeAdapter(list[ActivityDocument]), {"limit": MAX_ACTIVITIES})
+        """The learners' most recent activities, oldest first."""
+        return self._read(Request("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
 
-    def save_latest_model(self, target: Path) -> None:
-        """Save the published model, or else the newest one. Also raises DownloadError and OSError."""
-        import httpx
+    def open_events(self, last_id: str) -> R:
+        """Server-sent events after the one with this id, if one is given."""
+        return self._open(Request("GET", "/v1/events", headers={"Last-Event-ID": last_id} if last_id else {}))
 
+    # ---- models
+
+    def models(self) -> list[ModelDocument]:
+        return self._read(Request("GET", "/v1/models"), list[ModelDocument])
+
+    def open_model(self, version: int | None = None) -> R:
+        """A version as a safetensors file; by default the published one, or else the newest."""
+        return self._open(Request("GET", f"/v1/models/{'latest' if version is None else version}"))
+
+    def save_model(self, target: Path, version: int | None = None) -> int:
+        """Save and verify that file. Returns its size in bytes. Also raises DownloadError and OSError."""
+        with self.open_model(version) as response:
+            return save(response.chunks(), target, response.headers.get(SHA256_HEADER))
+
+    def open_archive(self) -> R:
+        return self._open(Request("GET", "/v1/archive"))
+
+    # ---- for the operator
+
+    def announce(self, instances: Mapping[str, str]) -> None:
+        """Tell the controller which learner pods exist: UID by learner."""
+        self._send_json("PUT", "/v1/instances", dict(instances))
+
+    # ---- for aggregators, see `metisfl.api.requests`
+
+    def tensors(self) -> TensorsDocument:
+        return self._read(Request("GET", "/v1/tensors"), TensorsDocument)
+
+    def requested_round(self) -> RequestedRoundDocument | None:
+        """The round that was requested last, if any."""
         try:
-            with self._http.stream("GET", "/v1/models/latest") as response:
-                response.raise_for_status()
-                save(response.iter_bytes(_CHUNK_BYTES), target, response.headers.get(SHA256_HEADER))
-        except httpx.HTTPError as error:
-            raise UnreachableError(f"the model could not be fetched: {error}") from error
+            return self._read(Request("GET", "/v1/rounds/requested"), RequestedRoundDocument)
+        except StatusError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
 
-    def _read(self, path: str, adapter: TypeAdapter[T], query: Mapping[str, int] | None = None) -> T:
-        import httpx
+    def request_round(self, request: RoundRequest, model: Iterable[bytes]) -> RequestedRoundDocument:
+        """Start a round from `model`, a safetensors file."""
+        query = request.model_dump(mode="json", by_alias=True, exclude_none=True)
+        return self._read(Request("POST", "/v1/rounds", query, body=model), RequestedRoundDocument)
 
+    def end(self, request: EndRequest) -> None:
+        """End a group's federation, so that its learners exit."""
+        self._send_json("POST", "/v1/federation/end", request.model_dump(by_alias=True))
+
+    def _open(self, request: Request) -> R:
+        return self.transport(replace(request, headers={**request.headers, **token_headers(self.token())}))
+
+    def _send(self, request: Request) -> bytes:
+        with self._open(request) as response:
+            return b"".join(response.chunks())
+
+    def _send_json(self, method: str, path: str, document: object) -> None:
+        body = json.dumps(document).encode()
+        self._send(Request(method, path, headers={"Content-Type": "application/json"}, body=body))
+
+    def _read(self, request: Request, kind: type[T]) -> T:
         try:
-            response = self._http.get(path, params=query)
-            response.raise_for_status()
-            return adapter.validate_json(response.content)
-        except (httpx.HTTPError, ValueError) as error:
-            raise UnreachableError(f"GET {path}: {error}") from error
+            return TypeAdapter(kind).validate_json(self._send(request))
+        except ValidationError as error:
+            first = error.errors()[0]
+            problem = ": ".join([*map(str, first["loc"]), first["msg"]])
+            raise DocumentError(f"{request.method} {request.path}: not the expected document: {problem}") from error

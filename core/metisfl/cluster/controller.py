@@ -5,14 +5,14 @@ from __future__ import annotations
 import base64
 import binascii
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from pydantic import TypeAdapter, ValidationError
-
 from metisfl.api import EvaluationDocument, FederationDocument, RoundDocument
-from metisfl.api.access import TOKEN_FILE, token_headers
+from metisfl.api.access import TOKEN_FILE
+from metisfl.api.client import ControllerClient, DocumentError
+from metisfl.api.transport import Request
 from metisfl.archive import Manifest, verify
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl.cluster.federations import federation
@@ -38,9 +38,8 @@ def fetch_model(cluster: Cluster, name: str, version: int | None, target: Path) 
 def open_model(cluster: Cluster, name: str, version: int | None) -> Stream:
     """The same model, to be read from the controller. Raises ClusterError as `fetch_model`."""
     found = federation(cluster, name)
-    path = _path(cluster, name, f"v1/models/{'latest' if version is None else version}")
     try:
-        return cluster.stream(path, headers=_headers(cluster, name))
+        return _client(cluster, name).open_model(version)
     except RefusedError as error:
         raise ClusterError(_why_no_model(error, found, cluster, name)) from error
 
@@ -53,7 +52,7 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
     """
     found = federation(cluster, name)
     try:
-        stream = cluster.stream(_path(cluster, name, "v1/archive"), headers=_headers(cluster, name))
+        stream = _client(cluster, name).open_archive()
     except RefusedError as error:
         raise ClusterError(_why_no_archive(error, found, cluster, name)) from error
     arrived = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
@@ -70,27 +69,24 @@ def fetch_archive(cluster: Cluster, name: str, target: Path) -> tuple[Manifest, 
 
 def progress(cluster: Cluster, name: str) -> FederationDocument:
     """The controller's status document. Raises ClusterError if the controller does not respond."""
-    return _read(cluster, name, "v1/federation", TypeAdapter(FederationDocument))
+    return _read(cluster, name, ControllerClient.federation)
 
 
 def rounds(cluster: Cluster, name: str, after: int, limit: int) -> list[RoundDocument]:
     """Committed rounds with higher numbers than `after`, oldest first, at most `limit`. Raises as `progress`."""
-    query = {"after": str(after), "limit": str(limit)}
-    return _read(cluster, name, "v1/rounds", TypeAdapter(list[RoundDocument]), query)
+    return _read(cluster, name, lambda client: client.rounds(after, limit))
 
 
 def evaluations(cluster: Cluster, name: str, since: int, limit: int) -> list[EvaluationDocument]:
     """Metrics of each learner, for at most `limit` versions from `since` on. Raises as `progress`."""
-    query = {"since": str(since), "limit": str(limit)}
-    return _read(cluster, name, "v1/evaluations", TypeAdapter(list[EvaluationDocument]), query)
+    return _read(cluster, name, lambda client: client.evaluations(since, limit))
 
 
 def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
     """The lines of `GET /v1/events`, from the event after the one with this id. Raises ClusterError when the controller
     does not answer, or the connection breaks."""
-    headers = {**_headers(cluster, name), **({"Last-Event-ID": last_id} if last_id else {})}
     try:
-        stream = cluster.stream(_path(cluster, name, "v1/events"), headers=headers)
+        stream = _client(cluster, name).open_events(last_id)
     except RefusedError as error:
         if error.code == 404 and not error.by_api_server:
             raise ClusterError(
@@ -101,28 +97,34 @@ def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
         yield from stream.lines()
 
 
-def _read(cluster: Cluster, name: str, path: str, adapter: TypeAdapter[T], query: Mapping[str, str] | None = None) -> T:
+def _read(cluster: Cluster, name: str, read: Callable[[ControllerClient[Stream]], T]) -> T:
     try:
-        return adapter.validate_python(cluster.get(_path(cluster, name, path), query, _headers(cluster, name)))
+        return read(_client(cluster, name))
     except RefusedError as error:
         raise ClusterError(_why_no_answer(error, name)) from error
-    except ValidationError as error:
+    except DocumentError as error:
         raise ClusterError(f"the controller of '{name}' and this command are of different releases: {error}") from error
 
 
-def _path(cluster: Cluster, name: str, path: str) -> str:
-    return f"/api/v1/namespaces/{cluster.namespace}/services/http:{controller_name(name)}:http/proxy/{path}"
+def _client(cluster: Cluster, name: str) -> ControllerClient[Stream]:
+    """A client for reading. It raises RefusedError and ClusterError."""
+    proxy = f"/api/v1/namespaces/{cluster.namespace}/services/http:{controller_name(name)}:http/proxy"
+
+    def transport(request: Request) -> Stream:
+        assert request.method == "GET"
+        return cluster.stream(proxy + request.path, request.query, request.headers)
+
+    return ControllerClient(transport, lambda: _token(cluster, name))
 
 
-def _headers(cluster: Cluster, name: str) -> Mapping[str, str]:
-    """Headers with the controller's token, for users who may read its Secret; empty if the controller needs no
-    token."""
+def _token(cluster: Cluster, name: str) -> str | None:
+    """None if the controller needs no token, or if the user may not read its Secret."""
     path = f"/api/v1/namespaces/{cluster.namespace}/secrets/{token_secret(name)}"
     try:
         secret = cluster.get(path)
     except RefusedError:
-        return {}
-    return token_headers(content(secret, TOKEN_FILE))
+        return None
+    return content(secret, TOKEN_FILE)
 
 
 def content(secret: Json, key: str) -> str:

@@ -7,6 +7,7 @@ import json
 import shlex
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -21,8 +22,9 @@ from metisfl.api import (
 )
 from metisfl.api.access import page_address
 from metisfl.api.changes import evaluated_version
-from metisfl.api.client import ControllerClient, UnreachableError
+from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog, read_rounds
+from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
 from metisfl.display.formatting import plural
 from metisfl.display.interface import Display, Snapshot
 from metisfl.host.disks import disk_errors
@@ -47,6 +49,9 @@ class Limits:
 
     silence: float = 60
     """For a running controller that does not respond."""
+
+    response: float = 5
+    """For each part of a response of the controller."""
 
     learners_end: float = 30
     """For the learners to exit after the federation has ended."""
@@ -101,7 +106,8 @@ class Session:
         self._limits = limits
         self._show_address = show_address
         self._beside = beside
-        self._client: ControllerClient | None = None
+        self._client: ControllerClient[Response] | None = None
+        self._connections = ExitStack()
         self._learners: list[str] = []
         self._direct: list[str] = []
         """Those of the controller itself, and not of aggregators."""
@@ -117,8 +123,9 @@ class Session:
             importlib.import_module(library)
         endpoints = self._await_endpoints(self._folder.endpoints)
         self._supervisor.replace(self._controller_launch(endpoints))
-        token = self._folder.token.read_text()
-        self._client = ControllerClient(endpoints.http, token)
+        token = self._token()
+        connections = self._connections.enter_context(http_client(self._limits.response))
+        self._client = ControllerClient(HttpTransport(connections, lambda: endpoints.http), self._token)
         self._show_address(page_address(endpoints.http, token))
         self._start_learners(learner_launches(self._federation, self._folder, self._host, endpoints))
         self._direct = self._learners.copy()
@@ -210,22 +217,24 @@ class Session:
             document, models = self._client.federation(), self._client.models()
             rounds, activities = read_rounds(self._client.rounds), self._client.activities()
             evaluations = self._client.evaluations(evaluated_version(document), 1)
-        except UnreachableError:
+        except ControllerApiError:
             return None
         model = self._save_model() if document.global_model else None
         return Findings(document, rounds, models, activities, evaluations, model)
 
     def close(self) -> None:
         """Close the connection to the controller."""
-        if self._client is not None:
-            self._client.close()
+        self._connections.close()
+
+    def _token(self) -> str:
+        return read_token(self._folder.token)
 
     def _save_model(self) -> Path | None:
         assert self._client is not None
         try:
             with disk_errors(self._folder.root):
-                self._client.save_latest_model(self._folder.model)
-        except (UnreachableError, DownloadError, OSError) as error:
+                self._client.save_model(self._folder.model)
+        except (ControllerApiError, DownloadError, OSError) as error:
             self._display.note(f"the model could not be saved: {error}")
             return None
         return self._folder.model
@@ -249,7 +258,7 @@ class Session:
         assert self._client is not None
         try:
             self.latest = self._client.federation()
-        except UnreachableError:
+        except ControllerApiError:
             return None
         return self.latest
 
@@ -261,7 +270,7 @@ class Session:
         assert self._client is not None
         try:
             return log.follow(document, self._client.rounds)
-        except UnreachableError:
+        except ControllerApiError:
             return log.known
 
     def _judge_waiting(self, document: FederationDocument, since: float | None) -> None:

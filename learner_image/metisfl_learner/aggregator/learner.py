@@ -7,15 +7,15 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-import httpx
 import xxhash
 
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
+from metisfl.api.transport import ControllerApiError, StatusError, http_client
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.training import TrainingSettings
-from metisfl_learner.aggregator.group_controller import GroupController
+from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client, read_model
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -52,7 +52,7 @@ class Aggregator(Learner):
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
         endpoints, token = (Path(os.environ[name]) for name in (Variable.ENDPOINT_FILE, Variable.API_TOKEN_FILE))
-        self._controller = GroupController(endpoints, token)
+        self._controller = group_client(http_client(TIMEOUT_SECONDS), endpoints, token)
         self._wait("the group's first model", self._has_model)
         document, tensors = self._controller.federation(), self._controller.tensors()
         self.train_examples = sum(learner.train_examples for learner in document.learners)
@@ -76,7 +76,7 @@ class Aggregator(Learner):
                 if condition():
                     return
                 state = self._controller.federation().message
-            except (httpx.HTTPError, OSError, ValueError) as error:
+            except ControllerApiError as error:
                 state = f"its controller does not answer yet ({type(error).__name__})"
             if time.monotonic() - told > TOLD_EVERY:
                 told = time.monotonic()
@@ -85,17 +85,17 @@ class Aggregator(Learner):
 
     # ---- the model
 
-    def _model(self, version: int | str) -> Weights:
-        return self._controller.model(version, self.context.state_dir)
+    def _model(self, version: int | None = None) -> Weights:
+        return read_model(self._controller.open_model(version), self.context.state_dir)
 
     def initial_weights(self) -> Weights:
-        arrays = self._model("latest")
+        arrays = self._model()
         return {name: arrays[name] for name in self._names}
 
     def frozen_weights(self) -> Weights:
         if not self._frozen:
             return {}
-        arrays = self._model("latest")
+        arrays = self._model()
         return {name: arrays[name] for name in self._frozen}
 
     def load_frozen_weights(self, weights: Weights) -> None:
@@ -162,13 +162,13 @@ class Aggregator(Learner):
         pause, heard, again = 0.01, time.monotonic(), True
         while True:
             try:
-                found = self._controller.requested()
+                found = self._controller.requested_round()
                 # One that has failed is made again once the parent asks again.
                 if found is None or found.id != asked.id or (found.message and again):
-                    found = self._controller.request(asked, {name: weights[name] for name in self._sent})
-            except httpx.HTTPStatusError as error:
+                    found = self._controller.request_round(asked, as_file({name: weights[name] for name in self._sent}))
+            except StatusError as error:
                 raise RoundFailedError(f"the group's controller has refused the round: {error}") from error
-            except (httpx.HTTPError, OSError, ValueError) as error:
+            except ControllerApiError as error:
                 # It starts again, and goes on with the round.
                 if time.monotonic() - heard > SILENT_SECONDS:
                     raise RoundFailedError(f"the group's controller does not answer: {error}") from error

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from metisfl.federation.terms import required_capabilities, transport_of
+from metisfl.federation.terms import required_capabilities, training_of, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.spec.training import TrainingSpec
@@ -48,12 +48,7 @@ def trained_on_one_batch(
     learner: PreparedLearner, training: TrainingSpec, model: Buffer
 ) -> tuple[Buffer, pb.TrainingReport]:
     """`model` after training on one batch, as in the first round of a federation. Raises LearnerError."""
-    settings = pb.Training(
-        steps=1,
-        batch_size=training.batch_size,
-        learning_rate=float(training.learning_rate),
-        proximal_mu=float(training.proximal_mu),
-    )
+    settings = replace(training_of(training, seed=0), steps=1).message()
     control = learner.encoder.downloads.control
     # The result is not sent, so it does not have to be encoded.
     lossless = Transport(control=control is not None)

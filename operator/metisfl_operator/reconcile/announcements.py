@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from metisfl.api.transport import ControllerApiError
 from metisfl_operator import names
-from metisfl_operator.controller_api import ControllerApi, ControllerApiError
+from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.metadata import Manifest, Owner

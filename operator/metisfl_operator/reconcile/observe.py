@@ -6,10 +6,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from metisfl.api import FederationDocument
+from metisfl.api.transport import ControllerApiError
 from metisfl.spec import KIND, FederationSpec
 from metisfl.spec.security import TlsMode
 from metisfl_operator import names
-from metisfl_operator.controller_api import ControllerApi, ControllerApiError
+from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.kube import Kube
 from metisfl_operator.reconcile import pods
 from metisfl_operator.resources.claim import held_by

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from metisfl.api import FederationDocument, FederationState, LearnerDocument
-from metisfl_operator.controller_api import ControllerApiError
+from metisfl.api.transport import ControllerApiError
 from metisfl_operator.reconcile.reconciler import Reconciler
 
 FEDERATION: dict[str, Any] = {

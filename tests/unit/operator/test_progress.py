@@ -14,7 +14,8 @@ import pytest
 
 from metisfl.api import FederationDocument, FederationState
 from metisfl.api.access import TOKEN_HEADER
-from metisfl_operator.controller_api import ControllerApiError, HttpControllerApi
+from metisfl.api.transport import ControllerApiError
+from metisfl_operator.controller_api import HttpControllerApi
 
 DOCUMENT = FederationDocument(name="demo", uid="u", incarnation=1, state=FederationState.TRAINING, max_rounds=3)
 
@@ -48,7 +49,7 @@ def serving(status: int, body: bytes) -> Iterator[HttpControllerApi]:
         server.server_close()
 
 
-def test_a_document() -> None:
+def test_the_status_document_is_parsed() -> None:
     with serving(200, DOCUMENT.model_dump_json(by_alias=True).encode()) as progress:
         assert progress.read("127.0.0.1", None) == DOCUMENT
 
@@ -57,18 +58,18 @@ def test_a_document() -> None:
     ("status", "body", "words"),
     [
         (503, b"starting", "503"),
-        (200, b"<html>", "not a federation document"),
-        (200, b"{}", "not a federation document"),
-        (200, b"\xff\xfe", "not a federation document"),
+        (200, b"<html>", "not the expected document"),
+        (200, b"{}", "not the expected document"),
+        (200, b"\xff\xfe", "not the expected document"),
     ],
     ids=["busy", "html", "empty", "bytes"],
 )
-def test_anything_else(status: int, body: bytes, words: str) -> None:
+def test_an_unexpected_response_is_an_error_that_names_the_cause(status: int, body: bytes, words: str) -> None:
     with serving(status, body) as progress, pytest.raises(ControllerApiError, match=words):
         progress.read("127.0.0.1", None)
 
 
-def test_nobody_there(unused_tcp_port_factory: Callable[[], int]) -> None:
+def test_a_refused_connection_is_an_error_that_names_the_address(unused_tcp_port_factory: Callable[[], int]) -> None:
     with (
         httpx.Client(timeout=5, trust_env=False) as client,
         pytest.raises(ControllerApiError, match=r"http://127\.0\.0\.1"),
