@@ -36,7 +36,7 @@ from metisfl_bench.load import GROUP
 from metisfl_bench.payload import whole_model
 from metisfl_learner.connection.client import ControllerClient, TaskStream
 from metisfl_learner.connection.transfers import Download
-from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 
@@ -64,7 +64,7 @@ class WholeLearners:
         return json.dumps(asdict(self))
 
 
-class _Masker(UpdateMasker):
+class _Masker(Masks):
     def let_go(self) -> None:
         """The masked update is with the controller. A real learner keeps it until its next task."""
         if self._session is not None:
@@ -218,7 +218,7 @@ class _Learner:
         elif task.kind == pb.TASK_KIND_MASKING:
             assert self._masker is not None
             self.figures.exchanged_bytes += task.ByteSize()
-            if reply := self._masker.take(task.task_id, task.masking):
+            if reply := self._masker.respond(task):
                 await self._reply(stream, reply)
             self._leaving = self._is_lost and task.masking.HasField("shares")
         elif task.kind == pb.TASK_KIND_EVALUATE:
@@ -244,7 +244,7 @@ class _Learner:
             report = pb.TrainingReport(examples=self.training.examples(self.ordinal), batches=1, epochs=1, seconds=0.1)
             result = Result(task.task_id, task.model_version, task.model_version + 1, content, report)
             if self._masker is not None:
-                result = await self._masker.masked(result, self._encoder)
+                result = await self._masker.protect(result, self._encoder)
             await self._send(result)
             if self._masker is not None:
                 self._masker.let_go()

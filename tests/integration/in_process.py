@@ -15,9 +15,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.variables import ControllerVariable
 from metisfl.wire.limits import PROTOCOL_VERSION
-from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
+from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner import Learner, LearnerContext, PartitionPlace
 from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.user_code.worker import Worker
@@ -87,13 +88,13 @@ async def learn(
     """One learner until STOP. Its state is in `folder`/ORDINAL. `capabilities`: by default those of today."""
     log = logger("learner")
 
-    def make(terms: pb.JoinResponse) -> Any:
+    def make(terms: Any) -> Any:
         partition = PartitionPlace(terms.partition.index, terms.partition.count)
         state = folder / str(ordinal)
         context = LearnerContext(
             terms.learner_id, terms.federation, dict(terms.parameters), partition, state, log, terms.evaluator
         )
-        return prepare("test:Class", learner_class, context, Transport.of(terms), terms.federation_uid)
+        return prepare("test:Class", learner_class, context, terms.transport, terms.federation_uid)
 
     async with ControllerClient(address) as client:
         request = pb.JoinRequest(
@@ -104,5 +105,5 @@ async def learn(
             compressions=supported_compressions(),
             capabilities=pb.Capability.values() if capabilities is None else capabilities,
         )
-        session = Session(client, request, make, Worker(), SECONDS, log, identities=identities)
+        session = Session(client, request, make, Worker(), SECONDS, log, policy=SitePolicy(identities))
         await asyncio.wait_for(session.run(), SECONDS)

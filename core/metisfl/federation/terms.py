@@ -24,6 +24,7 @@ def transport_of(spec: FederationSpec) -> Transport:
         updates=spec.protocol.needs_updates,
         control=spec.aggregation.properties.control_variates,
         masked=spec.secure_aggregation is not None,
+        clip_norm=0.0 if spec.secure_aggregation is None else float(spec.aggregation.clip_norm or 0),
     )
 
 

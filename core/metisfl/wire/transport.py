@@ -18,7 +18,8 @@ from metisfl.wire.sections import Sections
 class Transport:
     """`fraction` is for TopK only, and `level` for Zstandard only. `updates`: learners send differences to the received
     model; they always do so with codecs that are not lossless. `control`: control variates are sent with models.
-    `masked`: updates are masked, so that the controller can only read their sum."""
+    `masked`: updates are masked, so that the controller can only read their sum. `clip_norm`: learners limit
+    the L2 norm of masked updates to this, because the controller cannot; 0 for no limit."""
 
     codec: Codec = Codec.FLOAT32
     fraction: float = 0.1
@@ -27,6 +28,7 @@ class Transport:
     updates: bool = False
     control: bool = False
     masked: bool = False
+    clip_norm: float = 0.0
 
     def __post_init__(self) -> None:
         if not self.codec.lossless or self.masked:
@@ -51,6 +53,7 @@ class Transport:
             terms.updates,
             terms.control,
             terms.HasField("secure_aggregation"),
+            terms.secure_aggregation.clip_norm,
         )
 
     def tell(self, terms: pb.JoinResponse) -> None:

@@ -9,13 +9,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any
-
-import numpy as np
-from numpy.typing import NDArray
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -28,10 +23,9 @@ from metisfl.secure_aggregation.weights import accumulated_steps, relative_weigh
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.masked import masked_parts, masked_values
+from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Content, UpdateEncoder
-
-_NORM_BLOCK = 1 << 16
 
 
 @dataclass(eq=False)
@@ -51,7 +45,7 @@ class _Session:
     """Of the result that was masked."""
 
 
-class UpdateMasker:
+class Masks(Protection):
     """Masks the results of one learner."""
 
     def __init__(
@@ -72,11 +66,16 @@ class UpdateMasker:
             self._session = _Session(task_id, secrets, reply, asyncio.Event())
         return pb.LearnerMessage(masking=self._session.reply)
 
-    def last_reply(self) -> pb.LearnerMessage | None:
-        """A message that the controller may have missed."""
+    def unacknowledged(self) -> pb.LearnerMessage | None:
         return None if self._session is None else pb.LearnerMessage(masking=self._session.reply)
 
-    def take(self, task_id: str, step: pb.MaskingStep) -> pb.LearnerMessage | None:
+    def respond(self, step: pb.Task) -> pb.LearnerMessage | None:
+        return self._reply(step.task_id, step.masking)
+
+    def opens_sum(self, step: pb.Task) -> bool:
+        return step.masking.HasField("contributors")
+
+    def _reply(self, task_id: str, step: pb.MaskingStep) -> pb.LearnerMessage | None:
         """The response to the controller's next step; None if it needs none. Steps may be repeated after an interrupted
         stream. Raises SecureAggregationError."""
         session = self._session
@@ -92,11 +91,11 @@ class UpdateMasker:
                 session.exchanged.set()
                 return None
             case "contributors" if self._identities is not None and not step.contributors.confirmations:
-                signature = session.secrets.confirm(step.contributors.positions, self._told(session))
+                signature = session.secrets.confirm(step.contributors.positions, self._statement(session))
                 return pb.LearnerMessage(masking=pb.MaskingReply(task_id=task_id, confirmed=signature))
             case "contributors":
                 confirmations = {share.position: share.content for share in step.contributors.confirmations}
-                opened = session.secrets.answer(step.contributors.positions, self._told(session), confirmations)
+                opened = session.secrets.answer(step.contributors.positions, self._statement(session), confirmations)
                 # Never sent unasked, after a broken stream: the round may have begun again, and then two sums would
                 # become known that can differ by one learner.
                 return pb.LearnerMessage(masking=pb.MaskingReply(task_id=task_id, opened=_shares(opened)))
@@ -104,27 +103,27 @@ class UpdateMasker:
                 return None
         return pb.LearnerMessage(masking=session.reply)
 
-    def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
-        """What learners with identity keys confirm to each other. May take a while for a large model."""
+    async def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
+        """What learners with identity keys confirm to each other."""
         if self._identities is None:
             return ()
-        digest = hashlib.sha256(task.frozen_sha256)
-        for segment in layout.segments:
-            digest.update(segment.of(model).data)
-        how = task.training
-        # How long each trains may differ; `_weight` sees that it does.
-        return digest.hexdigest(), how.batch_size, how.learning_rate, how.proximal_mu
+        digest = await asyncio.to_thread(_digest, task.frozen_sha256, model, layout)
+        training = task.training
+        # The number of steps may differ between learners. `_weight` requires at least one.
+        return digest, training.batch_size, training.learning_rate, training.proximal_mu
 
-    def _told(self, session: _Session) -> str:
-        """Whoever could tell learners different things of this could make the others' updates vanish from a sum."""
+    def _statement(self, session: _Session) -> str:
+        """The settings that all contributors must agree on. By giving learners different ones, a controller could make
+        all updates but one negligible in the sum."""
         assert session.roster is not None
         terms = self._terms
         weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
         return json.dumps([*session.trained_from, *weighing])
 
-    async def masked(self, result: Result, encoder: UpdateEncoder) -> Result:
-        """The masked result, when the keys have been exchanged. `encoder`: has created the result. Raises
-        SecureAggregationError."""
+    async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
+        """Waits until the keys have been exchanged."""
+        if result.initial:
+            return result  # Version 0 is public. It contains no training: see `PreparedLearner.untrained`.
         session = self._session
         if session is None or session.task_id != result.task_id:
             raise SecureAggregationError(f"there are no keys to mask the result of task {result.task_id}")
@@ -141,10 +140,10 @@ class UpdateMasker:
         layout = encoder.downloads.model.layout
         vector = masked_values(section)
         quantisation = Quantisation(self._terms.clipping_range, len(session.roster.members))
-        weight, factor = self._weight(result.report, session.roster.largest_examples), self._clip(update, layout)
+        weight = self._weight(result.report, session.roster.largest_examples)
         clipped = 0
         for segment, part in masked_parts(layout):
-            clipped += quantisation.quantise(segment.of(update), weight, vector[part], factor)
+            clipped += quantisation.quantise(segment.of(update), weight, vector[part], result.content.scale)
         if clipped:
             self._log.warning(
                 "%d of %d values changed by more than %g and were clipped; to change that, set "
@@ -164,18 +163,12 @@ class UpdateMasker:
             weight /= accumulated_steps(report.batches, self._terms.local_momentum)
         return weight
 
-    def _clip(self, update: Buffer, layout: Layout) -> float:
-        """The factor for the update that limits its L2 norm to `clip_norm`."""
-        if not self._terms.clip_norm:
-            return 1.0
-        norm = math.sqrt(math.fsum(_squares(segment.of(update)) for segment in layout.segments))
-        return min(1.0, self._terms.clip_norm / norm) if norm else 1.0
 
-
-def _squares(values: NDArray[Any]) -> float:
-    """Σ x², in float64."""
-    blocks = (values[at : at + _NORM_BLOCK].astype(np.float64) for at in range(0, len(values), _NORM_BLOCK))
-    return math.fsum(float(block @ block) for block in blocks)
+def _digest(frozen_sha256: bytes, model: Buffer, layout: Layout) -> str:
+    digest = hashlib.sha256(frozen_sha256)
+    for segment in layout.segments:
+        digest.update(segment.of(model).data)
+    return digest.hexdigest()
 
 
 def _roster(message: pb.Roster) -> Roster:

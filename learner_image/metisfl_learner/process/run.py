@@ -12,19 +12,20 @@ from metisfl import __version__, logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import announced
-from metisfl.wire.codecs import CodecError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS, PROTOCOL_VERSION
-from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
+from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import Retries
 from metisfl_learner.exits import ExitCode, FatalError, shareable_text
-from metisfl_learner.learner import Capability, Learner, LearnerContext, PartitionPlace
+from metisfl_learner.learner import Capability, Learner, LearnerContext
 from metisfl_learner.privacy.identity_files import read_identities
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tasks.execution import PreparedLearner, prepare
+from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 from metisfl_learner.user_code.worker import Worker
 
@@ -72,7 +73,7 @@ async def _run_learner(settings: Settings, worker: Worker) -> None:
             log,
             share_errors=settings.share_errors,
             share_metrics=settings.share_metrics,
-            identities=_identities(settings),
+            policy=SitePolicy(_identities(settings)),
         )
         error_text = ""
         try:
@@ -120,26 +121,18 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
     )
 
 
-def _prepare(settings: Settings, learner_class: type[Learner], terms: pb.JoinResponse) -> PreparedLearner:
+def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> PreparedLearner:
     context = LearnerContext(
         learner_id=terms.learner_id,
         federation=terms.federation,
         parameters={**terms.parameters, **settings.parameters},
-        partition=PartitionPlace(terms.partition.index, terms.partition.count),
+        partition=terms.partition,
         state_dir=settings.state_dir,
         evaluator=terms.evaluator,
         logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
         federation_uid=terms.federation_uid,
     )
-    try:
-        transport = Transport.of(terms)
-    except CodecError as error:
-        raise FatalError(
-            ExitCode.REFUSED,
-            f"the controller needs something that this learner does not support: {error}; use images of the "
-            "same release",
-        ) from error
-    return prepare(settings.entrypoint, learner_class, context, transport, terms.federation_uid)
+    return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 
 
 async def _report(client: ControllerClient, request: pb.JoinRequest, message: str) -> None:

@@ -13,20 +13,20 @@ import grpc.aio
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.secure_aggregation.identities import Identities
-from metisfl.wire.capabilities import IDENTITY_KEYS, Need, refusal
+from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.task_runner import TaskRunner
 from metisfl_learner.session.task_tracker import Stop
 from metisfl_learner.tasks.execution import PreparedLearner
+from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.worker import Worker
 
 ANSWER_SECONDS = 1.0
@@ -50,8 +50,6 @@ MAX_UNANSWERED = 2
 """After this number of consecutive attempts without a response, for whatever reason, the learner joins again. Some
 proxies lose the status that says that the lease has ended."""
 
-_PASSES_SIGNATURES = Need(IDENTITY_KEYS, "this learner has an identity key", "join without it")
-
 _BROKEN_STREAM = (grpc.aio.AioRpcError, asyncio.InvalidStateError, TimeoutError)
 
 
@@ -62,15 +60,15 @@ class _RenewedError(Exception):
 class Session:
     """Runs until the controller sends STOP.
 
-    `prepare`: creates the learner from the controller's response to Join. It runs in the worker and may raise
-    FatalError. It is only called again if a later Join returns different settings.
+    `prepare`: creates the learner for the terms of a Join. It runs in the worker and may raise
+    FatalError. It is only called again if a later Join returns different terms.
     """
 
     def __init__(
         self,
         client: ControllerClient,
         request: pb.JoinRequest,
-        prepare: Callable[[pb.JoinResponse], PreparedLearner],
+        prepare: Callable[[Terms], PreparedLearner],
         worker: Worker,
         connect_deadline_seconds: float,
         log: ContextLogger,
@@ -78,13 +76,12 @@ class Session:
         *,
         share_errors: bool = False,
         share_metrics: bool = True,
-        identities: Identities | None = None,
+        policy: SitePolicy | None = None,
     ) -> None:
-        """`needs`: capabilities that the controller must have. `identities`: those of the learners in a federation with
-        secure aggregation."""
+        """`needs`: capabilities that the controller must have."""
         self.lease = Lease()
-        self._identities = identities
-        self._needs = needs if identities is None else [*needs, _PASSES_SIGNATURES]
+        self._policy = policy or SitePolicy()
+        self._needs = [*needs, *self._policy.needs]
         self._client = client
         self._request = request
         self._prepare = prepare
@@ -95,7 +92,7 @@ class Session:
         self._share_metrics = share_metrics
         self._outbox = Outbox()
         self._retries = Retries(give_up_after=connect_deadline_seconds)
-        self._prepared_for: pb.JoinResponse | None = None
+        self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
         self._served = False
 
@@ -109,7 +106,7 @@ class Session:
                 watching.cancel()
                 if self._runner is not None:
                     self._runner.cancel_all()
-                    await self._runner.tell_end(reason)
+                    await self._runner.notify_end(reason)
         except BaseExceptionGroup as errors:
             error = errors.exceptions[0]
             raise error from error.__cause__
@@ -122,8 +119,9 @@ class Session:
         while True:
             try:
                 await self._client.certify()
-                runner, terms = await self._ensure_joined(group)
-                return await self._run_stream(runner, terms)
+                if self.lease.id is None or self._runner is None:
+                    self._runner = await self._join(group)
+                return await self._run_stream(self._runner, await self.lease.current())
             except _RenewedError:
                 self._log.info("the certificate was renewed: reconnecting")
                 await self._client.reopen()
@@ -132,77 +130,65 @@ class Session:
             except StreamClosedError as error:
                 await self._recover(None, str(error))
 
-    async def _ensure_joined(self, group: asyncio.TaskGroup) -> tuple[TaskRunner, pb.JoinResponse]:
-        if self.lease.id is None:
-            await self._join()
-        terms = await self.lease.terms()
-        if self._runner is None:
-            # An aggregator waits for its group, and says so itself.
-            waits = self._request.framework == AGGREGATOR
-            with nullcontext() if waits else log_when_slow(self._worker, "setting the learner up", self._log):
-                prepared = await self._worker.run(lambda: self._prepare(terms))
-            if message := refusal(prepared.needs, terms.capabilities, "controller"):
-                raise FatalError(ExitCode.REFUSED, message)
-            self._watch.patience_seconds = prepared.cancel_seconds
-            self._runner = TaskRunner(
-                group,
-                self._client,
-                self._worker,
-                prepared,
-                self.lease,
-                self._outbox,
-                self._watch,
-                self._log,
-                share_errors=self._share_errors,
-                share_metrics=self._share_metrics,
-                evaluator=terms.evaluator,
-                masker=self._masker(prepared.threads, terms),
-            )
-        return self._runner, terms
+    async def _join(self, group: asyncio.TaskGroup) -> TaskRunner:
+        """Get a lease. Returns the runner for its terms, which is the current one if they have not changed."""
+        response = await self._request_lease()
+        _require(self._needs, response)
+        terms = Terms.of(response)
+        self._policy.accept(terms)
+        if self._runner is not None:
+            if terms == self._terms:
+                return self._runner
+            self._log.warning("the federation has changed: joining again with its new settings")
+            self._runner.cancel_all()
+            self._runner = None
+        self._terms = terms
+        prepared = await self._set_up(terms)
+        _require(prepared.needs, response)
+        self._watch.patience_seconds = prepared.cancel_seconds
+        return TaskRunner(
+            group,
+            self._client,
+            self._worker,
+            prepared,
+            self._policy.protection(terms, prepared.threads, self._log),
+            self.lease,
+            self._outbox,
+            self._watch,
+            self._log,
+            share_errors=self._share_errors,
+            share_metrics=self._share_metrics,
+            evaluator=terms.evaluator,
+        )
 
-    def _masker(self, threads: int, terms: pb.JoinResponse) -> UpdateMasker | None:
-        if terms.evaluator:
-            return None
-        if not terms.HasField("secure_aggregation"):
-            if self._identities is not None:
-                raise FatalError(
-                    ExitCode.REFUSED,
-                    "this learner has an identity key, and the federation does not mask updates: set "
-                    "privacy.secureAggregation in a new federation, or join without an identity key",
-                )
-            return None
-        self._log.info("updates are masked: the controller learns only the sum of several learners' updates")
-        return UpdateMasker(terms.secure_aggregation, threads, self._log, self._identities)
-
-    async def _join(self) -> None:
+    async def _request_lease(self) -> pb.JoinResponse:
         if self._client.identity is not None:
             self._request.ordinal = self._client.identity.ordinal
         try:
-            terms = await self._client.join(self._request)
+            response = await self._client.join(self._request)
         except grpc.aio.AioRpcError as error:
             if error.code() == grpc.StatusCode.UNAUTHENTICATED:
                 # The controller has lost its state, or the learner was disconnected for too long.
                 self._client.forget_certificate()
             raise
         self._retries.contact()
-        self._log = self._log.bind(learner=terms.learner_id, federation=terms.federation)
-        self._log.info("joined, share %d of %d", terms.partition.index + 1, terms.partition.count)
-        if self._prepared_for is not None and not _same_terms(self._prepared_for, terms):
-            self._log.warning("the federation has changed: joining again with its new settings")
-            if self._runner is not None:
-                self._runner.cancel_all()
-            self._runner = None
-        self._prepared_for = terms
-        self.lease.renew(terms)
-        if message := refusal(self._needs, terms.capabilities, "controller"):
-            raise FatalError(ExitCode.REFUSED, message)
+        self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
+        self._log.info("joined, share %d of %d", response.partition.index + 1, response.partition.count)
+        self.lease.renew(response.lease)
+        return response
 
-    async def _run_stream(self, runner: TaskRunner, terms: pb.JoinResponse) -> str:
+    async def _set_up(self, terms: Terms) -> PreparedLearner:
+        # An aggregator waits for its group, and logs that itself.
+        waits = self._request.framework == AGGREGATOR
+        with nullcontext() if waits else log_when_slow(self._worker, "setting the learner up", self._log):
+            return await self._worker.run(lambda: self._prepare(terms))
+
+    async def _run_stream(self, runner: TaskRunner, lease: pb.Lease) -> str:
         """Run one Tasks stream. Returns the reason of a STOP, and raises if the stream breaks."""
         stream, opened = self._client.tasks(), time.monotonic()
         answered = asyncio.Event()
         reader = asyncio.create_task(self._read(stream, runner, answered))
-        writer = asyncio.create_task(self._write(stream, runner, terms, answered))
+        writer = asyncio.create_task(self._write(stream, runner, lease, answered))
         renewal = asyncio.create_task(self._renew(runner))
         try:
             await asyncio.wait({reader, writer, renewal}, return_when=asyncio.FIRST_COMPLETED)
@@ -239,19 +225,17 @@ class Session:
                     return action.reason
             runner.carry_out(actions)
 
-    async def _write(
-        self, stream: TaskStream, runner: TaskRunner, terms: pb.JoinResponse, answered: asyncio.Event
-    ) -> None:
+    async def _write(self, stream: TaskStream, runner: TaskRunner, lease: pb.Lease, answered: asyncio.Event) -> None:
         """Send Ready first, then all messages in the outbox, and heartbeats in between."""
         self._outbox.clear()
-        await stream.send(runner.ready(terms.lease.id))
+        await stream.send(runner.ready(lease.id))
         with suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_SECONDS):
                 await answered.wait()
-        for unacknowledged in runner.repeated():
+        for unacknowledged in runner.unacknowledged():
             self._outbox.put(unacknowledged)
         while True:
-            message = await self._outbox.get(max(terms.lease.heartbeat_seconds, 1))
+            message = await self._outbox.get(max(lease.heartbeat_seconds, 1))
             await stream.send(message or runner.heartbeat())
             if message is not None:
                 self._outbox.done()
@@ -296,14 +280,6 @@ class Session:
         await asyncio.sleep(delay)
 
 
-def _same_terms(one: pb.JoinResponse, other: pb.JoinResponse) -> bool:
-    """Whether two responses to Join assign the same data and settings to the learner, and expect results in the same
-    form."""
-    return (
-        one.federation_uid == other.federation_uid
-        and (one.partition, one.evaluator) == (other.partition, other.evaluator)
-        and dict(one.parameters) == dict(other.parameters)
-        and (one.codec, one.topk_fraction, one.updates) == (other.codec, other.topk_fraction, other.updates)
-        and (one.control, one.secure_aggregation) == (other.control, other.secure_aggregation)
-        and (one.compression, one.compression_level) == (other.compression, other.compression_level)
-    )
+def _require(needs: Sequence[Need], response: pb.JoinResponse) -> None:
+    if message := refusal(needs, response.capabilities, "controller"):
+        raise FatalError(ExitCode.REFUSED, message)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_HELD_TASKS
+from metisfl_learner.privacy.protection import STEP_KINDS
 from metisfl_learner.tasks.execution import Result
 
 _WORK = frozenset({pb.TASK_KIND_INITIALISE, pb.TASK_KIND_TRAIN, pb.TASK_KIND_EVALUATE})
@@ -82,14 +83,13 @@ class Stop:
 
 
 @dataclass(frozen=True)
-class TakeMaskingStep:
-    """Secure aggregation: answer this step."""
+class Respond:
+    """Pass this step to the protection, and send its reply."""
 
-    task_id: str
-    step: pb.MaskingStep
+    step: pb.Task
 
 
-Action = Start | Continue | Cancel | Send | Accepted | Forget | Answer | Log | Stop | TakeMaskingStep
+Action = Start | Continue | Cancel | Send | Accepted | Forget | Answer | Log | Stop | Respond
 
 
 @dataclass
@@ -112,8 +112,8 @@ class TaskTracker:
         if task.kind == pb.TASK_KIND_DISCARD:
             reason = task.reason or "the controller no longer needs it"
             return [*self._accepted(task), *self._discard(task.task_id, reason)]
-        if task.kind == pb.TASK_KIND_MASKING:
-            return [TakeMaskingStep(task.task_id, task.masking)]
+        if task.kind in STEP_KINDS:
+            return [Respond(task)]
         if task.kind == pb.TASK_KIND_STOP:
             return [Stop(task.reason or "the federation has ended")]
         return [Log(f"a task of unknown kind {task.kind} was ignored; this learner may be too old", warning=True)]

@@ -143,6 +143,11 @@ class Result:
     trained_from: tuple[str | float, ...] = ()
     """With identity keys: the model and the settings of the training, which learners confirm to each other."""
 
+    @property
+    def initial(self) -> bool:
+        """Whether this is an initial model, and not the result of training."""
+        return self.produces == 0
+
 
 def prepare(
     entrypoint: str,

@@ -17,15 +17,8 @@ from metisfl.wire.transport import Transport
 from metisfl_learner.array_stores import ArrayStore, MemoryStore
 from metisfl_learner.updates.control_variates import ControlVariate
 from metisfl_learner.updates.error_feedback import ErrorFeedback
+from metisfl_learner.updates.steps import ClipNorm, Encode, Subtract, Update, UpdateStep
 from metisfl_learner.user_code.checks import DivergedError
-
-_RANGES = {
-    Codec.FLOAT32: "its range is that of the tensor's dtype",
-    Codec.FLOAT16: "Float16 holds values up to 65504; use codec BFloat16, or a smaller training.learningRate",
-    Codec.BFLOAT16: "BFloat16 holds values up to 3.39e38",
-    Codec.INT8: "Int8 holds values up to 3.4e38",
-    Codec.TOPK: "TopK holds values up to 3.4e38",
-}
 
 
 class Announced(Protocol):
@@ -45,6 +38,9 @@ class Content:
     sections: Announced
     buffers: tuple[Buffer, ...]
     checksums: tuple[int, ...]
+    """Empty for an update that a protection has yet to convert."""
+    scale: float = 1.0
+    """For such an update: see `Update.scale`."""
 
     @classmethod
     def of(cls, kind: pb.UploadKind.ValueType, sections: Announced, *buffers: Buffer) -> Content:
@@ -69,13 +65,14 @@ class UpdateEncoder:
         self.downloads = transport.download_sections(layout)
         self.uploads = transport.upload_sections(layout)
         """The sections of a training result when it is sent."""
-        # Masks are put on when the keys for them have been exchanged (`masking`).
+        # The sections before the protection converts them.
         self._uploads = replace(transport, masked=False).upload_sections(layout)
         self._whole = Sections.of(Encoding(layout, Codec.FLOAT32))
-        self._feedback = ErrorFeedback(stores.residual) if transport.codec is Codec.TOPK else None
+        feedback = ErrorFeedback(stores.residual) if transport.codec is Codec.TOPK else None
         control = self._uploads.control
         self.control = None if control is None else ControlVariate(control, layout, stores.control)
-        self._upload_states = [state for state in (self._feedback, self.control) if state is not None]
+        self._upload_states = [state for state in (feedback, self.control) if state is not None]
+        self._steps = _steps(transport, layout, feedback)
 
     def whole(self, model: Buffer) -> Content:
         """A whole model, without loss."""
@@ -85,27 +82,20 @@ class UpdateEncoder:
         """The result of training from `base` to `model`, with the `change` of the control variate if there is one.
         Raises DivergedError if the codec cannot represent the changes.
 
-        With secure aggregation, the update overwrites `model`, and is only for `masking` to read.
+        With secure aggregation, the update overwrites `model`, and is only for the protection to read.
         """
-        further = () if change is None else (change,)
-        encoding = self._uploads.model
-        if not encoding.updates:
-            return Content.of(pb.UPLOAD_KIND_MODEL, self._uploads, model, *further)
-        if self.transport.masked:
-            # These bytes are never sent, so they need no checksum. Quantisation finds values that are not finite.
-            return Content(pb.UPLOAD_KIND_UPDATE, self._uploads, (encoding.encode(model, into=model, base=base),), ())
-        if self._feedback is not None:
-            content = self._feedback.encode(task_id, encoding, model, base)
-        else:
-            content = encoding.encode(model, base=base)
-        flaw = encoding.flaw(content)
-        if flaw is not None:
+        update = Update(task_id, model, base)
+        try:
+            for step in self._steps:
+                update = step.apply(update)
+        except DivergedError:
             self.forget(task_id)
-            raise DivergedError(
-                f"train() changed the model by more than codec {encoding.codec} can hold: {flaw} once encoded; "
-                f"{_RANGES[encoding.codec]}"
-            )
-        return Content.of(pb.UPLOAD_KIND_UPDATE, self._uploads, content, *further)
+            raise
+        kind = pb.UPLOAD_KIND_UPDATE if self.transport.updates else pb.UPLOAD_KIND_MODEL
+        buffers = (update.values,) if change is None else (update.values, change)
+        if self.transport.masked:
+            return Content(kind, self._uploads, buffers, checksums=(), scale=update.scale)
+        return Content.of(kind, self._uploads, *buffers)
 
     @property
     def stateful(self) -> bool:
@@ -121,3 +111,12 @@ class UpdateEncoder:
         """This task's upload will not count."""
         for state in self._upload_states:
             state.forget(task_id)
+
+
+def _steps(transport: Transport, layout: Layout, feedback: ErrorFeedback | None) -> list[UpdateStep]:
+    """The steps for a transport, in order. Whole models need none."""
+    if transport.masked:
+        # The protection's quantisation replaces the codec, and finds values that are not finite.
+        clip = [ClipNorm(layout, transport.clip_norm)] if transport.clip_norm else []
+        return [Subtract(layout), *clip]
+    return [Encode(transport.upload(layout), feedback)] if transport.updates else []

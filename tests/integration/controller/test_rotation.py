@@ -18,7 +18,7 @@ from cryptography import x509
 from metisfl import logs
 from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
+from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
@@ -43,10 +43,10 @@ async def learning(address: str, given: Path, state: Path, ordinal: int | None =
     """A learner's session, as its process holds it; yields the task that runs it."""
     log = logs.logger("test")
 
-    def make(terms: pb.JoinResponse) -> Any:
+    def make(terms: Any) -> Any:
         partition = PartitionPlace(terms.partition.index, terms.partition.count)
         context = LearnerContext(terms.learner_id, terms.federation, dict(terms.parameters), partition, None, log)
-        return prepare("test:Learner", LineLearner, context, Transport.of(terms), terms.federation_uid)
+        return prepare("test:Learner", LineLearner, context, terms.transport, terms.federation_uid)
 
     request = pb.JoinRequest(
         protocol_version=1, group="a", codecs=supported_codecs(), compressions=supported_compressions()

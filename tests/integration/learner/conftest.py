@@ -355,12 +355,12 @@ def attach() -> Callable[..., Any]:
     ) -> AsyncIterator[asyncio.Task[None]]:
         log = logs.logger("test")
 
-        def make(terms: pb.JoinResponse) -> Any:
+        def make(terms: Any) -> Any:
             partition = PartitionPlace(terms.partition.index, terms.partition.count)
             context = LearnerContext(
                 terms.learner_id, terms.federation, dict(terms.parameters), partition, state_dir, log
             )
-            return prepare("test:Learner", learner_class, context, Transport.of(terms), terms.federation_uid)
+            return prepare("test:Learner", learner_class, context, terms.transport, terms.federation_uid)
 
         async with ControllerClient(address) as client:
             request = pb.JoinRequest(protocol_version=1, group="silo", ordinal=0)

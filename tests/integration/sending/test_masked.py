@@ -14,7 +14,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.privacy.masking import Masks
 from tests.integration.in_process import SECONDS, controller, federation, learn
 from tests.integration.sending.test_initial_model import saved
 from tests.integration.sending.test_sending import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
@@ -113,16 +113,16 @@ async def test_a_restarted_controller_knows_who_may_repeat_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Four learners were asked to open their sum. A sum of three of them would reveal the update of the fourth."""
-    take, asked = UpdateMasker.take, set()
+    respond, asked = Masks.respond, set()
 
-    def fail_to_open_and_fall_silent(masker: UpdateMasker, task_id: str, step: pb.MaskingStep) -> Any:
-        if step.HasField("contributors"):
+    def fail_to_open_and_fall_silent(masker: Masks, step: pb.Task) -> Any:
+        if step.masking.HasField("contributors"):
             asked.add(masker)
             raise SecureAggregationError("the keys are gone")
-        return None if masker in asked else take(masker, task_id, step)
+        return None if masker in asked else respond(masker, step)
 
     with monkeypatch.context() as patch:
-        patch.setattr(UpdateMasker, "take", fail_to_open_and_fall_silent)
+        patch.setattr(Masks, "respond", fail_to_open_and_fall_silent)
         async with controller(tmp_path, federation(4, 1, **MASKS)) as addresses, asyncio.TaskGroup() as group:
             sites = [group.create_task(learn(addresses["grpc"], site, Large, tmp_path)) for site in range(4)]
             async with asyncio.timeout(SECONDS):

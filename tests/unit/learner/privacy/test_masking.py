@@ -20,7 +20,7 @@ from metisfl.wire.codecs import Codec
 from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.masked import masked_values
 from metisfl.wire.transport import Transport
-from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 from tests.unit.secure_aggregation.sessions import identities
@@ -43,7 +43,7 @@ class Site:
     """One learner's masker, and what it has trained."""
 
     number: int
-    masker: UpdateMasker
+    masker: Masks
     encoder: UpdateEncoder
     result: Result
     position: int = -1
@@ -51,22 +51,22 @@ class Site:
 
     @classmethod
     def of(cls, number: int, examples: int = LARGEST, batches: int = 1, **terms: Any) -> Site:
-        encoder = UpdateEncoder(TRANSPORT, LAYOUT, Stores())
+        encoder = UpdateEncoder(replace(TRANSPORT, clip_norm=terms.get("clip_norm", 0.0)), LAYOUT, Stores())
         moved = {name: (ARRAYS[name] + change).astype(ARRAYS[name].dtype) for name, change in changes(number).items()}
         content = encoder.trained(f"t-{number}", LAYOUT.pack(moved), BASE)
         report = pb.TrainingReport(examples=examples, batches=batches)
-        masker = UpdateMasker(pb.SecureAggregation(clipping_range=RANGE, **terms), 1, logger("test"))
+        masker = Masks(pb.SecureAggregation(clipping_range=RANGE, **terms), 1, logger("test"))
         return cls(number, masker, encoder, Result(f"t-{number}", 0, 1, content, report))
 
-    def hears(self, **step: Any) -> pb.MaskingReply | None:
+    def respond(self, **step: Any) -> pb.MaskingReply | None:
         told = pb.MaskingStep(**step)
         self.steps.append(told)
-        reply = self.masker.take(self.result.task_id, told)
+        reply = self.masker.respond(pb.Task(task_id=self.result.task_id, masking=told))
         return None if reply is None else reply.masking
 
     async def vector(self) -> np.ndarray:
         """What is uploaded."""
-        masked = await self.masker.masked(self.result, self.encoder)
+        masked = await self.masker.protect(self.result, self.encoder)
         return masked_values(masked.content.buffers[0]).copy()
 
 
@@ -79,19 +79,19 @@ def exchange(sites: Sequence[Site], session: str = "s") -> Roster:
         roster = pb.Roster(
             session=session, members=keys, position=position, min_contributors=3, largest_examples=LARGEST
         )
-        reply = site.hears(roster=roster)
+        reply = site.respond(roster=roster)
         sent.append({share.position: share.content for share in reply.shares.shares})
     for site in sites:
         shares = [
             pb.Share(position=at, content=each[site.position]) for at, each in enumerate(sent) if site.position in each
         ]
-        assert site.hears(shares=pb.Shares(shares=shares)) is None
+        assert site.respond(shares=pb.Shares(shares=shares)) is None
     members = (Announcement(each.encryption_key, each.mask_key, each.seed_digest) for each in keys)
     return Roster(session, tuple(members), 3)
 
 
 def opened(site: Site, contributors: Sequence[int]) -> dict[int, bytes]:
-    reply = site.hears(contributors=pb.Contributors(positions=contributors))
+    reply = site.respond(contributors=pb.Contributors(positions=contributors))
     return {share.position: share.content for share in reply.opened.shares}
 
 
@@ -148,21 +148,21 @@ async def test_learners_with_identity_keys_confirm_the_training_that_they_masked
     usual = pb.Task(training=pb.Training(learning_rate=0.1)), BASE
     other = {"nothing": usual, "model": (usual[0], LAYOUT.allocate()), "learning rate": (pb.Task(), BASE)}[differs]
     for site, own, told in zip(sites, identities(3), (usual, other, other), strict=True):
-        site.masker = UpdateMasker(pb.SecureAggregation(clipping_range=RANGE), 1, logger("test"), own)
-        site.result = replace(site.result, trained_from=site.masker.describe_training(*told, LAYOUT))
-        site.masker.describe_training(*usual, LAYOUT)
+        site.masker = Masks(pb.SecureAggregation(clipping_range=RANGE), 1, logger("test"), own)
+        site.result = replace(site.result, trained_from=await site.masker.describe_training(*told, LAYOUT))
+        await site.masker.describe_training(*usual, LAYOUT)
     exchange(sites)
     confirmations = []
     for site in sites:
         await site.vector()
-        signature = site.hears(contributors=pb.Contributors(positions=range(3))).confirmed
+        signature = site.respond(contributors=pb.Contributors(positions=range(3))).confirmed
         confirmations.append(pb.Share(position=site.position, content=signature))
     question = pb.Contributors(positions=range(3), confirmations=confirmations)
     if differs == "nothing":
-        assert len(sites[0].hears(contributors=question).opened.shares) == 3
+        assert len(sites[0].respond(contributors=question).opened.shares) == 3
     else:
         with pytest.raises(SecureAggregationError, match="different contributors, models or settings"):
-            sites[0].hears(contributors=question)
+            sites[0].respond(contributors=question)
 
 
 async def test_an_update_without_training_is_not_sent() -> None:
@@ -194,17 +194,17 @@ async def test_a_result_can_be_masked_again_with_new_keys() -> None:
     assert np.mean(await sites[0].vector() == sent) < 0.01
 
 
-async def test_what_is_sent_again_has_the_same_bytes() -> None:
+async def test_a_repeated_upload_has_the_same_bytes() -> None:
     sites = [Site.of(number) for number in range(3)]
     exchange(sites)
     first = await sites[0].vector()
     assert np.array_equal(first, await sites[0].vector())
     for step in sites[0].steps:
-        sites[0].masker.take("t-0", step)
+        sites[0].masker.respond(pb.Task(task_id="t-0", masking=step))
     assert np.array_equal(first, await sites[0].vector()), "steps that come again change nothing"
 
 
-async def test_a_new_task_has_new_keys_and_the_old_ones_answer_no_more() -> None:
+async def test_a_new_task_has_new_keys_and_steps_of_the_old_task_are_refused() -> None:
     sites = [Site.of(number) for number in range(3)]
     before = sites[0].masker.begin("t-0").masking.keys
     assert sites[0].masker.begin("t-0").masking.keys == before, "the same task, after a broken stream"
@@ -212,29 +212,29 @@ async def test_a_new_task_has_new_keys_and_the_old_ones_answer_no_more() -> None
     await sites[0].vector()
     assert sites[0].masker.begin("t-new").masking.keys.mask_key != before.mask_key
     with pytest.raises(SecureAggregationError, match="keys are gone"):
-        sites[0].hears(contributors=pb.Contributors(positions=range(3)))
+        sites[0].respond(contributors=pb.Contributors(positions=range(3)))
     with pytest.raises(SecureAggregationError, match="no keys"):
         await sites[0].vector()
 
 
-async def test_an_answer_is_never_sent_unasked() -> None:
+async def test_opening_shares_are_not_repeated_on_a_new_stream() -> None:
     sites = [Site.of(number) for number in range(3)]
     exchange(sites)
     await sites[0].vector()
     answer = opened(sites[0], range(3))
-    assert not sites[0].masker.last_reply().masking.HasField("opened")
+    assert not sites[0].masker.unacknowledged().masking.HasField("opened")
     assert opened(sites[0], range(3)) == answer
     with pytest.raises(SecureAggregationError, match="other contributors"):
         opened(sites[0], [0, 1])
 
 
-async def test_a_restarted_learner_answers_nothing() -> None:
+async def test_a_restarted_learner_refuses_to_open_a_sum() -> None:
     sites = [Site.of(number) for number in range(3)]
     exchange(sites)
     restarted = Site.of(0)
     with pytest.raises(SecureAggregationError, match="keys are gone"):
-        restarted.hears(contributors=pb.Contributors(positions=range(3)))
-    assert restarted.masker.last_reply() is None
+        restarted.respond(contributors=pb.Contributors(positions=range(3)))
+    assert restarted.masker.unacknowledged() is None
 
 
 @pytest.mark.parametrize(

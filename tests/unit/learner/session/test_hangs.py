@@ -40,7 +40,7 @@ asyncio.run(main())
 @pytest.fixture
 def watch() -> HangWatch:
     lease = Lease()
-    lease.renew(pb.JoinResponse(lease=pb.Lease(seconds=0)))
+    lease.renew(pb.Lease(seconds=0))
     return HangWatch(Worker(), lease, logs.logger("test"))
 
 

@@ -38,7 +38,7 @@ def holding(*results: Result) -> TaskTracker:
 
 
 @pytest.mark.parametrize("kind", ["INITIALISE", "TRAIN", "EVALUATE"])
-def test_work_is_started(kind: str) -> None:
+def test_an_idle_learner_starts_a_task(kind: str) -> None:
     tracker, order = TaskTracker(), task(kind)
     assert tracker.receive(order) == [Start(order)]
     assert tracker.ready() == ([], "t")
@@ -86,7 +86,7 @@ def test_initial_model_is_forgotten_once_version_0_exists() -> None:
     assert tracker.held == {}
 
 
-def test_resend() -> None:
+def test_resend_uploads_the_held_result() -> None:
     update = result()
     assert holding(update).receive(task("RESEND")) == [Send(update)]
 
@@ -97,7 +97,7 @@ def test_resend_of_the_running_task_changes_nothing() -> None:
     assert tracker.receive(task("RESEND")) == []
 
 
-def test_resend_of_something_lost_is_answered() -> None:
+def test_resend_of_a_lost_result_is_answered_with_a_failure() -> None:
     (answer,) = TaskTracker().receive(task("RESEND"))
     assert isinstance(answer, Answer)
     assert answer.message.failure.task_id == "t"
@@ -135,7 +135,7 @@ def test_late_result_is_forgotten() -> None:
     assert tracker.held == {}
 
 
-def test_rejection_is_told_with_the_controllers_words() -> None:
+def test_rejection_is_logged_with_the_controllers_reason() -> None:
     tracker = holding(result())
     _, note = tracker.received("t", pb.Receipt(outcome=pb.OUTCOME_REJECTED, message="not finite"))
     assert note == Log("the update was rejected: not finite", warning=True)
@@ -146,7 +146,7 @@ def test_receipt_for_something_forgotten_changes_nothing() -> None:
     assert TaskTracker().received("t", pb.Receipt(outcome=pb.OUTCOME_REJECTED)) == []
 
 
-def test_oldest_results_give_way() -> None:
+def test_the_oldest_result_is_forgotten_when_too_many_are_held() -> None:
     tracker = TaskTracker()
     for number in range(MAX_HELD_TASKS):
         tracker.trained(result(str(number)))
@@ -180,7 +180,7 @@ def test_wait_and_stop_pass_on_the_reason() -> None:
     assert tracker.receive(task("STOP", reason="done")) == [Stop("done")]
 
 
-def test_kind_of_a_newer_protocol_is_left_alone_with_a_warning() -> None:
+def test_a_task_of_unknown_kind_is_ignored_with_a_warning() -> None:
     tracker = TaskTracker()
     (note,) = tracker.receive(pb.Task(task_id="t", kind=99))  # type: ignore[arg-type]
     assert isinstance(note, Log)

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from metisfl.federation.terms import secure_aggregation_of
+from metisfl.federation.terms import secure_aggregation_of, transport_of
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
@@ -23,7 +23,7 @@ from metisfl.wire.transport import Transport
 from metisfl_controller.aggregation.masked import Contribution, MaskedMean
 from metisfl_controller.aggregation.registry import masked_rule_of, rule_of
 from metisfl_controller.aggregation.rule import RuleContext, Staged
-from metisfl_learner.privacy.masking import UpdateMasker
+from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 
@@ -71,8 +71,8 @@ def largest(spec: Any) -> int:
 
 async def masked_uploads(spec: Any, lost: set[int]) -> tuple[list[Buffer], list[Mask]]:
     """What the learners send that are not lost, and what removes the masks from the sum."""
-    encoder = UpdateEncoder(MASKED, LAYOUT, Stores())
-    maskers = [UpdateMasker(secure_aggregation_of(spec), 2, logger("test")) for _ in LEARNERS]
+    encoder = UpdateEncoder(transport_of(spec), LAYOUT, Stores())
+    maskers = [Masks(secure_aggregation_of(spec), 2, logger("test")) for _ in LEARNERS]
     keys = [masker.begin("t").masking.keys for masker in maskers]
     shares = []
     for position, masker in enumerate(maskers):
@@ -80,25 +80,36 @@ async def masked_uploads(spec: Any, lost: set[int]) -> tuple[list[Buffer], list[
             session="s", members=keys, position=position, min_contributors=3, largest_examples=largest(spec)
         )
         shares.append(
-            {s.position: s.content for s in masker.take("t", pb.MaskingStep(roster=roster)).masking.shares.shares}
+            {
+                s.position: s.content
+                for s in masker.respond(
+                    pb.Task(task_id="t", masking=pb.MaskingStep(roster=roster))
+                ).masking.shares.shares
+            }
         )
     for position, masker in enumerate(maskers):
         received = [pb.Share(position=i, content=sent[position]) for i, sent in enumerate(shares) if i != position]
-        assert masker.take("t", pb.MaskingStep(shares=pb.Shares(shares=received))) is None
+        assert masker.respond(pb.Task(task_id="t", masking=pb.MaskingStep(shares=pb.Shares(shares=received)))) is None
     contributors = sorted(set(LEARNERS) - lost)
     contents = []
     for k in contributors:
         report = pb.TrainingReport(examples=EXAMPLES[k], batches=STEPS[k])
         result = Result("t", 0, 1, encoder.trained("t", TRAINED[k].copy(), BASE), report)
-        sent = await maskers[k].masked(result, encoder)
-        again = await maskers[k].masked(result, encoder)
+        sent = await maskers[k].protect(result, encoder)
+        again = await maskers[k].protect(result, encoder)
         assert again.content is sent.content, "what is sent again has the same bytes"
         contents.append(sent.content.buffers[0])
     members = tuple(Announcement(each.encryption_key, each.mask_key, each.seed_digest) for each in keys)
     unmasking = Unmasking(Roster("s", members, 3), LEARNERS, contributors)
     for k in contributors:
         step = pb.MaskingStep(contributors=pb.Contributors(positions=contributors))
-        unmasking.add(k, {s.position: s.content for s in maskers[k].take("t", step).masking.opened.shares})
+        unmasking.add(
+            k,
+            {
+                s.position: s.content
+                for s in maskers[k].respond(pb.Task(task_id="t", masking=step)).masking.opened.shares
+            },
+        )
     return contents, unmasking.masks()
 
 
@@ -192,9 +203,9 @@ def test_a_learner_without_the_keys_masks_nothing() -> None:
     """Such as one that was restarted."""
     spec = spec_of()
     encoder = UpdateEncoder(MASKED, LAYOUT, Stores())
-    masker = UpdateMasker(secure_aggregation_of(spec), 1, logger("test"))
+    masker = Masks(secure_aggregation_of(spec), 1, logger("test"))
     with pytest.raises(SecureAggregationError, match="keys are gone"):
-        masker.take("t", pb.MaskingStep(contributors=pb.Contributors(positions=[0, 1, 2])))
+        masker.respond(pb.Task(task_id="t", masking=pb.MaskingStep(contributors=pb.Contributors(positions=[0, 1, 2]))))
     result = Result("t", 0, 1, encoder.trained("t", TRAINED[0].copy(), BASE), pb.TrainingReport(examples=10, batches=1))
     with pytest.raises(SecureAggregationError, match="no keys"):
-        asyncio.run(masker.masked(result, encoder))
+        asyncio.run(masker.protect(result, encoder))

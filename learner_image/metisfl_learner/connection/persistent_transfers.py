@@ -1,0 +1,68 @@
+"""Downloads and uploads that continue after lost connections and leases."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import grpc
+import grpc.aio
+
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.compression import Zstd
+from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.connection.lease import Lease
+from metisfl_learner.connection.retry import REFUSALS, Retries
+from metisfl_learner.connection.transfers import Incoming, TransferError
+from metisfl_learner.tasks.execution import Result
+
+T = TypeVar("T")
+
+# Transfers that failed with these codes will not succeed later. A lost lease and a lost connection are not included.
+_PERMANENT = REFUSALS | {grpc.StatusCode.NOT_FOUND, grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.ALREADY_EXISTS}
+
+
+class RefusedError(Exception):
+    """The controller refuses what a task needs, or the learner refuses the task."""
+
+
+class PersistentTransfers:
+    """Retries a transfer until it succeeds, is refused, or is cancelled with its task at the end of the round."""
+
+    def __init__(self, client: ControllerClient, lease: Lease) -> None:
+        self._client = client
+        self._lease = lease
+
+    async def download(self, into: Incoming, log: ContextLogger) -> None:
+        """Raises RefusedError."""
+        await self._retry(f"download of {into.what}", lambda lease_id: self._client.download(lease_id, into), log)
+
+    async def upload(self, result: Result, packer: Zstd | None, log: ContextLogger) -> pb.Receipt:
+        """Raises RefusedError."""
+        what = f"upload of task {result.task_id}"
+        return await self._retry(what, lambda lease_id: self._client.upload(lease_id, result, packer), log)
+
+    async def _retry(self, what: str, attempt: Callable[[str], Awaitable[T]], log: ContextLogger) -> T:
+        retries = Retries(give_up_after=math.inf)
+        while True:
+            lease = await self._lease.current()
+            try:
+                return await attempt(lease.id)
+            except grpc.aio.AioRpcError as error:
+                if error.code() in _PERMANENT:
+                    raise RefusedError(f"{what}: {error.details()}") from error
+                reason = f"{error.code().name}: {error.details()}"
+            except TransferError as error:
+                reason = str(error)
+            except asyncio.CancelledError:
+                # gRPC also raises this if the channel is closed, for example after renewing the certificate.
+                task = asyncio.current_task()
+                if task is None or task.cancelling():
+                    raise
+                reason = "the connection was replaced"
+            delay = retries.delay() or 0.0
+            log.warning("%s was interrupted, continuing in %.1f s: %s", what, delay, reason)
+            await asyncio.sleep(delay)

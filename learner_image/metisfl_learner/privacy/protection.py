@@ -1,0 +1,50 @@
+"""The interface between the session and a scheme that hides single updates from the controller."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.layout import Buffer, Layout
+from metisfl_learner.tasks.execution import Result
+from metisfl_learner.updates.encoder import UpdateEncoder
+
+STEP_KINDS = frozenset({pb.TASK_KIND_MASKING})
+"""Kinds of tasks that are steps of a protection's own protocol. They do not interrupt the task in progress."""
+
+
+class Protection(ABC):
+    """Every upload passes through `protect`. The other methods are for schemes that exchange messages, and do nothing
+    by default. All are called on the event loop."""
+
+    @abstractmethod
+    async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
+        """What to upload for a result that `encoder` has created, with the same bytes in every call for one task.
+        Raises SecureAggregationError if the result must not be sent."""
+
+    def begin(self, task_id: str) -> pb.LearnerMessage | None:
+        """A TRAIN task has arrived. Returns the message that starts its exchange."""
+        return None
+
+    def respond(self, step: pb.Task) -> pb.LearnerMessage | None:
+        """The reply to a task of one of STEP_KINDS. Raises SecureAggregationError."""
+        return None
+
+    def opens_sum(self, step: pb.Task) -> bool:
+        """Whether the reply to this step helps the controller to read the sum that contains the task's result."""
+        return False
+
+    def unacknowledged(self) -> pb.LearnerMessage | None:
+        """A message to send again after the Tasks stream was interrupted."""
+        return None
+
+    async def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
+        """The value of `Result.trained_from` for a training that starts from `model`."""
+        return ()
+
+
+class Clear(Protection):
+    """The controller can read each upload."""
+
+    async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
+        return result

@@ -1,0 +1,170 @@
+"""One handler for each kind of task: downloads what the task needs, and runs the learner's code on it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass, field, replace
+from typing import TypeAlias, TypeVar
+
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
+from metisfl_learner.connection.transfers import Download, FrozenDownload, Incoming, fraction_of
+from metisfl_learner.learner import Progress
+from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.tasks import execution
+from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel, Result
+from metisfl_learner.user_code.frozen import FederationCopy
+from metisfl_learner.user_code.worker import Worker
+
+T = TypeVar("T")
+
+
+@dataclass(eq=False)
+class RunningTask:
+    """The task in progress, and the callbacks with which its handler reports before it has a result."""
+
+    task: pb.Task
+    prepared: PreparedLearner
+    log: ContextLogger
+    on_activity: Callable[[], None]
+    on_evaluation: Callable[[pb.Evaluation], None]
+    activity: pb.Activity.ValueType = pb.ACTIVITY_IDLE
+    fraction: Callable[[], float] = lambda: 0.0
+    """Progress of the activity, 0 … 1."""
+    progress: Progress = field(default_factory=Progress)
+    began_at: float = field(default_factory=time.monotonic)
+    handle: asyncio.Task[None] | None = None
+
+    def set_activity(self, activity: pb.Activity.ValueType, fraction: Callable[[], float] = lambda: 0.0) -> None:
+        self.activity, self.fraction = activity, fraction
+        self.on_activity()
+
+
+Handler: TypeAlias = Callable[[RunningTask], Awaitable[Result | None]]
+
+
+class TaskHandlers:
+    """The handlers of one learner."""
+
+    def __init__(
+        self,
+        transfers: PersistentTransfers,
+        worker: Worker,
+        protection: Protection,
+        *,
+        evaluator: bool,
+        share_metrics: bool,
+    ) -> None:
+        self._transfers = transfers
+        self._worker = worker
+        self._protection = protection
+        self._share_metrics = share_metrics
+        self._loaded_sha256: str | None = None
+        """Checksum of the frozen tensors that have replaced the learner's own."""
+        self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
+            pb.TASK_KIND_INITIALISE: _refuse_as_evaluator if evaluator else self._initialise,
+            pb.TASK_KIND_TRAIN: _refuse_as_evaluator if evaluator else self._train,
+            pb.TASK_KIND_EVALUATE: self._evaluate,
+        }
+
+    async def execute(self, running: RunningTask) -> Result | None:
+        """Returns the result to upload, if the task has one. Raises LearnerError, RefusedError and TaskCancelled."""
+        return await self._handlers[running.task.kind](running)
+
+    async def _initialise(self, running: RunningTask) -> Result:
+        running.set_activity(pb.ACTIVITY_INITIALISING)
+        running.log.info("creating the initial model")
+        return await self._call(
+            running, "initial_weights", lambda: execution.initialise(running.prepared, running.task)
+        )
+
+    async def _evaluate(self, running: RunningTask) -> None:
+        await self._report_metrics(running, await self._download_model(running), progress=None)
+
+    async def _train(self, running: RunningTask) -> Result:
+        task, prepared, progress = running.task, running.prepared, running.progress
+        received = await self._download_model(running)
+        if task.deadline_seconds:
+            # Leave as much time for the upload as the download took.
+            downloaded = time.monotonic() - running.began_at
+            progress.deadline = running.began_at + task.deadline_seconds - downloaded
+        if task.evaluate:
+            await self._report_metrics(running, received, progress)
+        running.set_activity(pb.ACTIVITY_TRAINING, lambda: progress.fraction)
+        trained_from = await self._protection.describe_training(task, received.model, prepared.layout)
+        if task.local_baseline:
+            await self._call(running, "train", lambda: execution.train_baseline(prepared, task, received, progress))
+        result = await self._call(running, "train", lambda: execution.train(prepared, task, received, progress))
+        report = result.report
+        running.log.info("trained %d batches of %d examples in %.2f s", report.batches, report.examples, report.seconds)
+        _warn_of_undefined(running, "train()", report.undefined_metrics)
+        if not self._share_metrics:
+            del report.metrics[:]
+        # The id changes when another task continues this one, which may have happened since the result was made.
+        return replace(result, task_id=task.task_id, trained_from=trained_from)
+
+    async def _report_metrics(self, running: RunningTask, received: ReceivedModel, progress: Progress | None) -> None:
+        """`progress`: of the training that follows, if any."""
+        running.set_activity(pb.ACTIVITY_EVALUATING)
+        evaluation = await self._call(
+            running, "evaluate", lambda: execution.evaluate(running.prepared, running.task, received.model, progress)
+        )
+        running.log.info("version %d: %s", running.task.model_version, _metrics(evaluation))
+        _warn_of_undefined(running, "evaluate()", evaluation.undefined_metrics)
+        evaluation.only_for_means = not self._share_metrics
+        running.on_evaluation(evaluation)
+
+    async def _download_model(self, running: RunningTask) -> ReceivedModel:
+        await self._ensure_frozen(running)
+        download = Download(running.task.model_version, running.prepared.encoder.downloads)
+        await self._download(running, download)
+        return await self._worker.run(download.received)
+
+    async def _ensure_frozen(self, running: RunningTask) -> None:
+        """Make sure that the learner has the federation's frozen tensors, and download them if it has others."""
+        prepared = running.prepared
+        own, sha256 = prepared.description.unsent.frozen, running.task.frozen_sha256.hex()
+        if own is None or sha256 in ("", self._loaded_sha256 or own.sha256):
+            return
+        copy = FederationCopy(prepared.state_dir, sha256)
+        file = await asyncio.to_thread(copy.kept)
+        if file is None:
+            running.log.info("fetching the federation's frozen tensors: this learner has others")
+            file = copy.new()
+            await self._download(running, FrozenDownload(sha256, own.nbytes, file))
+            if not await asyncio.to_thread(copy.is_whole, file):
+                raise RefusedError("the frozen tensors that came are not the federation's")
+            copy.keep()
+        with file:
+            await self._call(running, "load_frozen_weights", lambda: execution.load_frozen(prepared, file))
+        self._loaded_sha256 = sha256
+
+    async def _download(self, running: RunningTask, into: Incoming) -> None:
+        running.set_activity(pb.ACTIVITY_DOWNLOADING, lambda: fraction_of(into))
+        await self._transfers.download(into, running.log)
+
+    async def _call(self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
+        return await self._worker.run(call, running.prepared.method(method))
+
+
+async def _refuse_as_evaluator(running: RunningTask) -> None:
+    # Evaluators have no protection, and the controller decides who is one.
+    raise RefusedError("this learner has joined as an evaluator, and sends no models")
+
+
+def _warn_of_undefined(running: RunningTask, source: str, names: Iterable[str]) -> None:
+    for name in names:
+        running.log.warning(
+            "%s returned metric '%s' as nan or infinity: it is omitted from the federation's mean. Some metrics "
+            "are not defined on some data, such as an AUC where all examples are of one class",
+            source,
+            name,
+        )
+
+
+def _metrics(evaluation: pb.Evaluation) -> str:
+    values = ", ".join(f"{metric.name} {metric.value:.4f}" for metric in evaluation.metrics)
+    return f"{values or 'no metrics'} on {evaluation.examples} held-out examples"

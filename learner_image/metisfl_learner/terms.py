@@ -1,0 +1,50 @@
+"""The terms on which a learner takes part in a federation."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.codecs import CodecError
+from metisfl.wire.transport import Transport
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.learner import PartitionPlace
+
+
+@dataclass(frozen=True)
+class Terms:
+    """The controller's response to Join, without the lease and the controller's capabilities, which may differ between
+    connections. A learner that joins again keeps its instance and its results only if the terms are equal."""
+
+    learner_id: str
+    federation: str
+    federation_uid: str
+    parameters: Mapping[str, str]
+    partition: PartitionPlace
+    evaluator: bool
+    transport: Transport
+    secure_aggregation: pb.SecureAggregation | None
+
+    @classmethod
+    def of(cls, response: pb.JoinResponse) -> Terms:
+        """Raises FatalError if this release does not support them."""
+        try:
+            transport = Transport.of(response)
+        except CodecError as error:
+            raise FatalError(
+                ExitCode.REFUSED,
+                f"the controller needs something that this learner does not support: {error}; use images of the "
+                "same release",
+            ) from error
+        return cls(
+            learner_id=response.learner_id,
+            federation=response.federation,
+            federation_uid=response.federation_uid,
+            parameters=MappingProxyType(dict(response.parameters)),
+            partition=PartitionPlace(response.partition.index, response.partition.count),
+            evaluator=response.evaluator,
+            transport=transport,
+            secure_aggregation=response.secure_aggregation if response.HasField("secure_aggregation") else None,
+        )

@@ -1,0 +1,40 @@
+"""The terms of a Join as one value."""
+
+import pytest
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl_learner.terms import Terms
+
+USUAL = {"codec": model_pb2.CODEC_FLOAT32, "topk_fraction": 0.5}
+CONNECTION = {"lease": pb.Lease(id="other"), "capabilities": [pb.CAPABILITY_IDENTITY_KEYS]}
+OTHER = {
+    "learner_id": "other",
+    "parameters": {"data": "other"},
+    "partition": pb.Partition(index=1, count=2),
+    "federation": "other",
+    "federation_uid": "other",
+    "codec": model_pb2.CODEC_INT8,
+    "topk_fraction": 0.25,
+    "compression": model_pb2.COMPRESSION_ZSTD,
+    "compression_level": 9,
+    "updates": True,
+    "control": True,
+    "evaluator": True,
+    "secure_aggregation": pb.SecureAggregation(),
+}
+
+
+def terms(**fields):
+    return Terms.of(pb.JoinResponse(**USUAL | fields))
+
+
+@pytest.mark.parametrize("name", sorted(set(pb.JoinResponse.DESCRIPTOR.fields_by_name) - set(CONNECTION)))
+def test_every_field_of_the_response_is_part_of_the_terms(name):
+    """A new field fails here until it is in Terms, and has a value in OTHER."""
+    given = {"codec": model_pb2.CODEC_TOPK} if name == "topk_fraction" else {}
+    assert terms(**given, **{name: OTHER[name]}) != terms(**given)
+
+
+def test_a_new_lease_and_an_upgraded_controller_leave_the_terms_equal():
+    assert terms(**OTHER, **CONNECTION) == terms(**OTHER)
