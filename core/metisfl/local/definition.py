@@ -9,6 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 from metisfl.display.interface import Display
+from metisfl.entrypoints import suggest_entrypoint
 from metisfl.host.disks import disk_errors
 from metisfl.host.platforms import usable_processors
 from metisfl.local.browser import open_page
@@ -21,7 +22,6 @@ from metisfl.local.results.report import write_report
 from metisfl.local.run import run_federation
 from metisfl.local.session import Limits
 from metisfl.spec import Federation, FederationFile, SpecError
-from metisfl.spec.entrypoints import suggest_entrypoint
 
 RUNS = Path("metisfl-runs")
 

@@ -10,8 +10,8 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from metisfl.entrypoints import suggest_entrypoint
 from metisfl.spec.documents import misread_keys, parse_documents, plain, read_yaml
-from metisfl.spec.entrypoints import suggest_entrypoint
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
 from metisfl.spec.problems import SpecError, closest, problems_of, shown

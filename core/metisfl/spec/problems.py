@@ -11,9 +11,9 @@ from typing import Any
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
+from metisfl.entrypoints import suggest_entrypoint
 from metisfl.spec import fields, pods
 from metisfl.spec.constraint import BrokenConstraintsError
-from metisfl.spec.entrypoints import suggest_entrypoint
 from metisfl.spec.paths import keys_of, model_at
 from metisfl.spec.scalars import kubectl_value
 from metisfl.spec.typed import typed_at

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from types import ModuleType
 
-from metisfl.spec.entrypoints import suggest_entrypoint
+from metisfl.entrypoints import suggest_entrypoint
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, LearnerContext
 
