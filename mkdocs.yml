@@ -31,6 +31,7 @@ nav:
       - Codecs: codecs.md
   - Operate:
       - Live view: live-view.md
+      - Warnings: warnings.md
       - Operations: operations.md
       - Sites: sites.md
       - Security: security.md

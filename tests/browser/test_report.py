@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue
+from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, MetricValue, WarningDocument
 from metisfl.local.results.record import RunRecord
 from metisfl.local.results.report import write_report
 from tests.browser.conftest import Browser
@@ -263,3 +263,15 @@ def test_evaluators_have_a_curve_a_column_and_a_table(browser: Browser, show: Sh
     assert "evaluators" in browser.text("#curves .legend")
     show(record(3))
     assert browser.text("#evaluators") == ""
+
+
+def test_warnings_are_listed_and_their_markup_stays_text(browser: Browser, show: Shown) -> None:
+    made, markup = record(3), "</script><img src=x><b>bold</b>"
+    show(made)
+    assert browser.run("return document.querySelector('#warnings').hidden")
+    warning = WarningDocument(reason="TaskFailed", learner=markup, message=markup, rounds=2, last_round=3)
+    show(made.model_copy(update={"document": made.document.model_copy(update={"warnings": [warning]})}))
+    assert browser.text("#warnings h2") == "1 warning"
+    assert browser.text("#warnings p") == markup
+    assert f"{markup} · 2 rounds" in browser.text("#warnings span")
+    assert browser.run("return document.querySelectorAll('#warnings img, #warnings b').length") == 0

@@ -1655,7 +1655,7 @@ spec:
                   properties:
                     type:
                       description: ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed;
-                        with an output also ModelDelivered.
+                        with an output also ModelDelivered, and Warnings if there are any.
                       maxLength: 63
                       minLength: 1
                       type: string

@@ -84,6 +84,7 @@ def federation_document(conductor: Conductor, published_version: StoredVersion |
         codec=spec.transport.codec,
         bytes_sent=conductor.metrics.bytes_sent,
         bytes_received=conductor.metrics.bytes_received,
+        warnings=list(committed.warnings),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
     )

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from metisfl.host.disks import disk_errors
+from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer, Layout
@@ -25,6 +26,7 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.store import Store
+from metisfl_controller.state.warnings import WarningList
 
 T = TypeVar("T")
 
@@ -56,6 +58,7 @@ class CommittedState:
         """The history of each learner in committed rounds."""
         self.counted: dict[str, str] = {}
         """The latest task of each learner whose result is in a version."""
+        self.warnings = WarningList(logger(__name__))
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store")
 
     async def in_store(self, call: Callable[[], T]) -> T:
@@ -75,6 +78,7 @@ class CommittedState:
         self.incarnation, self.latest, self.outcome = snapshot.incarnation, snapshot.latest, snapshot.outcome
         if snapshot.layout is not None:
             self.take_layout(snapshot.layout, snapshot.unsent)
+        self.warnings.restore(await self.in_store(self.store.warnings))
         self.version_metrics = await self.in_store(self.store.metrics)
         self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
         if snapshot.latest is not None:
@@ -143,7 +147,8 @@ class CommittedState:
     async def commit_round(
         self, stored: StoredVersion, record: RoundRecord, state: StoredState | None, keep: Set[int]
     ) -> None:
-        await self.in_store(lambda: self.store.commit_round(stored, record, state, keep))
+        warnings = self.warnings.unsaved()
+        await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings))
         self._count(record)
 
     async def record_metrics(self, known: RecordMetrics) -> None:
@@ -169,7 +174,13 @@ class CommittedState:
             return wanted, message
         return newest, f"{message}; that version is no longer stored, so version {newest} is published"
 
+    async def save_warnings(self) -> None:
+        """Store changed warnings now, and not with the next round."""
+        if (warnings := self.warnings.unsaved()) is not None:
+            await self.in_store(lambda: self.store.record_warnings(warnings))
+
     async def record_outcome(self, outcome: Outcome) -> None:
+        await self.save_warnings()
         await self.in_store(lambda: self.store.record_outcome(outcome))
         self.outcome = outcome
 

@@ -99,3 +99,12 @@ CREATE TABLE IF NOT EXISTS masked_sums (
   sha256      TEXT NOT NULL,
   description TEXT NOT NULL
 );
+
+-- The list of warnings, oldest first.
+CREATE TABLE IF NOT EXISTS warnings (
+  reason     TEXT NOT NULL,
+  learner    TEXT NOT NULL,
+  message    TEXT NOT NULL,
+  rounds     INTEGER NOT NULL,
+  last_round INTEGER NOT NULL
+);

@@ -11,7 +11,7 @@ import fcntl
 import os
 import sqlite3
 import time
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
 from importlib.resources import files
 from pathlib import Path
@@ -19,6 +19,7 @@ from types import MappingProxyType
 from typing import Any, BinaryIO
 
 import metisfl
+from metisfl.api import WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
@@ -47,6 +48,7 @@ from metisfl_controller.state.records import (
 )
 from metisfl_controller.state.rule_states import RuleStates, StoredState
 from metisfl_controller.state.version_table import VersionTable
+from metisfl_controller.state.warnings import read_warnings, write_warnings
 
 
 class Store:
@@ -207,6 +209,9 @@ class Store:
         """Committed rounds with higher numbers than `after`, oldest first; all of them, or at most `limit`."""
         return self._history.rounds(after, limit)
 
+    def warnings(self) -> list[WarningDocument]:
+        return read_warnings(self._database)
+
     def tasks_after(self, version: int) -> list[str]:
         """Ids of the tasks whose results are in later versions than this."""
         return self._history.tasks_after(version)
@@ -310,14 +315,17 @@ class Store:
         record: RoundRecord,
         state: StoredState | None = None,
         keep: Set[int] = frozenset(),
+        warnings: Sequence[WarningDocument] | None = None,
     ) -> None:
-        """Commit the round, its version and the rule's state in one transaction. Then remove old files, except those of
-        the last versions and of versions in `keep`."""
+        """Commit the round, its version, the rule's state and changed warnings in one transaction. Then remove old
+        files, except those of the last versions and of versions in `keep`."""
         with self._transaction():
             self._versions.insert(stored)
             if state is not None:
                 self._rule_states.insert(state)
             self._history.insert(record)
+            if warnings is not None:
+                write_warnings(self._database, warnings)
             self._masked_sums.forget()
         self._masked_sums.clean()
         self._prune(keep)
@@ -348,6 +356,10 @@ class Store:
         with self._transaction():
             self._history.insert_metrics(version, means, source, conclusive)
             self._history.insert_reports(version, reports)
+
+    def record_warnings(self, warnings: Sequence[WarningDocument]) -> None:
+        with self._transaction():
+            write_warnings(self._database, warnings)
 
     def record_outcome(self, outcome: Outcome) -> None:
         self._database.execute(

@@ -15,6 +15,7 @@ from metisfl.api.documents import (
     RoundDocument,
     RoundProgress,
     UpdateDocument,
+    WarningDocument,
 )
 
 __all__ = [
@@ -32,4 +33,5 @@ __all__ = [
     "RoundDocument",
     "RoundProgress",
     "UpdateDocument",
+    "WarningDocument",
 ]

@@ -106,6 +106,21 @@ class OutputDocument(_Document):
     message: str = Field(default="", description="Why the last attempt failed; empty if there is no problem")
 
 
+class WarningDocument(_Document):
+    """A problem that does not end the federation. There is one entry for each reason and learner."""
+
+    reason: str = Field(description="In CamelCase")
+    learner: str = Field(default="", description="AGGREGATOR/LEARNER in a group; empty if no single learner is meant")
+    message: str = Field(description="Cause of the latest occurrence, in one line")
+    rounds: int = Field(default=0, description="Number of rounds in which it occurred; 0 if it is not about a round")
+    last_round: int = Field(default=0, description="The latest of these rounds")
+
+    def __str__(self) -> str:
+        rounds = f"{self.rounds} rounds" if self.rounds > 1 else f"round {self.last_round}"
+        where = ", ".join(filter(None, [self.learner, rounds if self.rounds and self.last_round else ""]))
+        return f"{self.reason}{f' ({where})' if where else ''}: {self.message}"
+
+
 class FederationDocument(_Document):
     """`GET /v1/federation`: everything a status display needs, in one read."""
 
@@ -146,6 +161,7 @@ class FederationDocument(_Document):
         default=0, description="Size of the models sent to learners, after encoding and compression"
     )
     bytes_received: int = Field(default=0, description="Size of the models received from learners, likewise")
+    warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
     start_time: datetime | None = None
     completion_time: datetime | None = None
 

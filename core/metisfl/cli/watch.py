@@ -43,7 +43,7 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
 
     display = display_for(Console())
     with connected_cluster(kube_context, namespace) as cluster, closing(display):
-        from metisfl.cluster.formatting import holds, main_condition
+        from metisfl.cluster.formatting import holds, main_condition, warnings
         from metisfl.cluster.watching import Watch
 
         try:
@@ -52,7 +52,7 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
             context.exit(130)
-    click.echo(main_condition(found))
+    click.echo("\n".join([main_condition(found), *warnings(found)]))
     context.exit(1 if holds(found, "Failed") else 0)
 
 

@@ -125,7 +125,8 @@ def _advice(found: Findings) -> list[str]:
 
 
 def _conditions(federation: Json) -> list[str]:
-    found = federation.get("status", {}).get("conditions", [])
+    """All but Warnings, which `details` shows."""
+    found = [c for c in federation.get("status", {}).get("conditions", []) if c["type"] != "Warnings"]
     return [f"  {c['type']:<20} {c['status']:<6} {c['reason']}: {c['message']}" for c in found] or ["  none yet"]
 
 

@@ -49,12 +49,16 @@ def state(federation: Json) -> str:
 
 
 def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[str]:
-    """One line for each federation, under a header, in columns."""
+    """One line for each federation, under a header, in columns. Then a line for each one that has warnings."""
     rows = [("NAMESPACE", *_COLUMNS) if namespaces else _COLUMNS]
+    notes = []
     for found in federations:
         row = (found["metadata"]["name"], state(found), rounds(found), learners(found), metric(found), age(found, now))
         rows.append((found["metadata"]["namespace"], *row) if namespaces else row)
-    return in_columns(rows)
+        if holds(found, "Warnings"):
+            name, namespace = found["metadata"]["name"], found["metadata"]["namespace"]
+            notes.append(f"{name} has warnings: metisfl status {name} -n {namespace}")
+    return [*in_columns(rows), *notes]
 
 
 def in_columns(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -82,7 +86,13 @@ def details(federation: Json) -> list[str]:
     }
     width = max(len(name) for name in facts)
     lines = [f"  {name:<{width}}  {value}" for name, value in facts.items() if value]
-    return [f"{federation['metadata']['name']}: {told}", *lines]
+    return [f"{federation['metadata']['name']}: {told}", *lines, *warnings(federation)]
+
+
+def warnings(federation: Json) -> list[str]:
+    """One line for each of the federation's warnings."""
+    message = condition(federation, "Warnings")["message"] if holds(federation, "Warnings") else ""
+    return [f"warning: {line}" for line in message.splitlines()]
 
 
 def _groups(federation: Json) -> Iterator[str]:

@@ -13,6 +13,7 @@ from metisfl.api.rounds import RoundLog
 from metisfl.cluster.access import ClusterError, Json
 from metisfl.cluster.formatting import holds, main_condition
 from metisfl.display.interface import Display, Snapshot
+from metisfl.display.warnings import NewWarnings
 from metisfl.spec import parse_federation
 
 POLL_SECONDS = 1.0
@@ -40,6 +41,7 @@ class Watch:
     monotonic: Callable[[], float] = time.monotonic
     _last_message: str = ""
     _log: RoundLog = field(default_factory=RoundLog)
+    _warnings: NewWarnings = field(default_factory=NewWarnings)
 
     def run(self) -> Json:
         """Returns the Federation object once it is Complete or Failed. Raises ClusterError, SpecError."""
@@ -67,6 +69,9 @@ class Watch:
                 self._note(str(error))
                 return
             self.display.update(Snapshot(document, rounds, {}, datetime.now(UTC)))
+            if not document.state.final:  # the caller prints the final list
+                for line in self._warnings.lines(document.warnings):
+                    self.display.note(line)
             self._last_message = ""
         else:
             self._note(main_condition(found))

@@ -96,6 +96,7 @@ def run(
         model_file=outcome.model,
         report=outcome.report,
         summary=summary,
+        warnings=list(outcome.warnings),
     )
 
 

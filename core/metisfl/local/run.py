@@ -89,6 +89,7 @@ def run_federation(
                 evaluator_metrics=_metrics(latest.evaluator_metrics) if latest else {},
                 metric_versions=_metric_versions(latest) if latest else {},
                 interrupted=True,
+                warnings=latest.warnings if latest else (),
             )
 
 
@@ -129,6 +130,7 @@ def _conclude(
         final=document.state.final,
         ending=failed.message if failed else document.message or document.reason,
         federation_yaml=folder.federation.read_text(encoding="utf-8"),
+        warnings=document.warnings,
         document=document,
         rounds=findings.rounds,
         models=findings.models,
@@ -155,6 +157,7 @@ def _conclude(
         model=findings.model,
         output=document.output.url if document.output and document.output.delivered is not None else None,
         report=folder.report,
+        warnings=document.warnings,
         failed_process=failed.process if failed else None,
     )
 

@@ -27,6 +27,7 @@ from metisfl.api.rounds import RoundLog, read_rounds
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
 from metisfl.display.formatting import plural
 from metisfl.display.interface import Display, Snapshot
+from metisfl.display.warnings import NewWarnings
 from metisfl.host.disks import disk_errors
 from metisfl.host.downloads import DownloadError
 from metisfl.local.folder.bundles import write_bundles
@@ -164,7 +165,7 @@ class Session:
         """
         waiting_since: float | None = time.monotonic()
         heard = time.monotonic()
-        log = RoundLog()
+        log, warnings = RoundLog(), NewWarnings()
         while True:
             # Read before the document, so that a learner that exited because the federation has ended is not treated as
             # failed.
@@ -174,9 +175,11 @@ class Session:
                 heard = time.monotonic()
                 rounds = self._rounds(document, log)
                 self._display.update(Snapshot(document, rounds, self._supervisor.restarts(), datetime.now(UTC)))
-                self._tell_deliveries(document)
+                self._report_deliveries(document)
                 if document.state.final:
                     return
+                for line in warnings.lines(document.warnings):
+                    self._display.note(line)
                 if document.state is not FederationState.WAITING_FOR_LEARNERS:
                     waiting_since = None
                 self._judge_waiting(document, waiting_since)
@@ -188,7 +191,7 @@ class Session:
                 )
             time.sleep(self._limits.poll)
 
-    def _tell_deliveries(self, document: FederationDocument) -> None:
+    def _report_deliveries(self, document: FederationDocument) -> None:
         """Report once why models cannot be copied to spec.output. The run continues."""
         output = document.output
         trouble = output.message if output else ""

@@ -17,7 +17,8 @@ from metisfl.api.changes import ChangesDocument
 
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table"),
-    *("summary", "metrics", "sites", "timeline", "learners", "models", "rounds", "sections", "connection", "main"),
+    *("summary", "warnings", "metrics", "sites", "timeline", "learners", "models", "rounds"),
+    *("sections", "connection", "main"),
 )
 """Each module only imports from those before it."""
 

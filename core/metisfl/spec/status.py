@@ -44,6 +44,9 @@ class ConditionType(StrEnum):
     """spec.suspend is true: no pods run, and the volume is kept."""
     MODEL_DELIVERED = "ModelDelivered"
     """All requested models have been copied to spec.output. Only set if there is an output."""
+    WARNINGS = "Warnings"
+    """There were problems that did not end the federation, one on each line of the message. Only set if there are
+    any."""
     COMPLETE = "Complete"
     """The federation has ended successfully. Its result is status.globalModel."""
     FAILED = "Failed"
@@ -61,7 +64,7 @@ class Condition(StatusModel):
 
     type: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed; with an output also
-    ModelDelivered."""
+    ModelDelivered, and Warnings if there are any."""
 
     status: ConditionStatus
     """Whether the condition is true."""

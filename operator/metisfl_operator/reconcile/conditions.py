@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from metisfl.api import FederationState
+from metisfl.display.warnings import warning_lines
 from metisfl.spec.status import MAX_MESSAGE_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
@@ -17,6 +18,7 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 
 _SHOWN_CAUSES = 5
+_SHOWN_WARNINGS = 20
 _NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES)
 _BEFORE_TRAINING = (FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
 
@@ -42,7 +44,7 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.SUSPENDED: _suspended(situation),
     }
     stated = [dated(kind, judgement, situation) for kind, judgement in judged.items()]
-    return [*stated, *_delivered(situation), *_outcome(situation)]
+    return [*stated, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
 
 
 def invalid_spec(
@@ -178,6 +180,18 @@ def _delivered(situation: Situation) -> list[Condition]:
     else:
         delivered = Judgement(True, Reason.DELIVERED, f"Version {output.delivered} was copied to {output.url}")
     return [dated(ConditionType.MODEL_DELIVERED, delivered, situation)]
+
+
+def _warnings(situation: Situation) -> list[Condition]:
+    """Warnings, if there are any. If the controller does not respond, its last report is used."""
+    if situation.document is None:
+        previous = find(situation.previous.conditions, ConditionType.WARNINGS)
+        return [previous] if previous else []
+    lines = warning_lines(situation.document.warnings)
+    if len(lines) > _SHOWN_WARNINGS:
+        lines[_SHOWN_WARNINGS:] = [f"and {len(lines) - _SHOWN_WARNINGS} more: metisfl ui {situation.owner.name}"]
+    reported = Judgement(True, Reason.WARNINGS_REPORTED, "\n".join(lines))
+    return [dated(ConditionType.WARNINGS, reported, situation)] if lines else []
 
 
 def _secured(situation: Situation) -> Judgement:

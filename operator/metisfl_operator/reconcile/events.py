@@ -80,7 +80,7 @@ def _is_not_reported(condition: Condition) -> bool:
 
 
 def _kind(condition: Condition) -> str:
-    if condition.type == ConditionType.FAILED:
+    if condition.type in (ConditionType.FAILED, ConditionType.WARNINGS):
         return WARNING
     if condition.status == ConditionStatus.TRUE or condition.reason in _EXPECTED:
         return NORMAL

@@ -94,6 +94,8 @@ class Reason(StrEnum):
     """Models cannot be written to the destination. The controller tries again, and training continues."""
 
     # The run.
+    WARNINGS_REPORTED = "WarningsReported"
+    """The controller's list of warnings is not empty."""
     SUSPENDED = "Suspended"
     """spec.suspend is true."""
     NOT_SUSPENDED = "NotSuspended"

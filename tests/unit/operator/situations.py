@@ -17,6 +17,7 @@ from metisfl.api import (
     MetricValue,
     OutputDocument,
     RoundProgress,
+    WarningDocument,
 )
 from metisfl.spec import Federation, parse_federation
 from metisfl.spec.status import FederationStatus
@@ -81,6 +82,7 @@ _documents = st.builds(
     | st.builds(
         OutputDocument, url=st.just("s3://b/m"), delivered=st.none() | _counts, pending=_counts, message=_words
     ),
+    warnings=st.lists(st.builds(WarningDocument, reason=st.just("TaskFailed"), message=_words), max_size=2),
     start_time=st.none() | _times,
     completion_time=st.none() | _times,
 )

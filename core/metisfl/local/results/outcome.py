@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
+from metisfl.api import WarningDocument
 from metisfl.display.formatting import duration, evaluators_name, number, plural
+from metisfl.display.warnings import warning_lines
 from metisfl.local.folder.run_folder import RunFolder
 
 INTERRUPTED_EXIT = 130
@@ -43,6 +46,7 @@ class Outcome:
 
     interrupted: bool = False
     failed_process: FailedProcess | None = None
+    warnings: Sequence[WarningDocument] = ()
 
     @property
     def exit_code(self) -> int:
@@ -62,6 +66,7 @@ class Outcome:
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
+            "warnings": [warning.model_dump(by_alias=True) for warning in self.warnings],
         }
 
 
@@ -82,9 +87,10 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         version = outcome.metric_versions.get(name)
         of_version = "" if version is None else f" (version {version})"
         lines.append(f"  {name:<{max(width, 8)}} {number(value)}{of_version}")
-    places = {"model": outcome.model, "report": outcome.report, "logs": folder.logs, "history": folder.history}
-    lines += [f"  {name:<8} {shown_path(path)}" for name, path in places.items() if path and path.exists()]
+    paths = {"model": outcome.model, "report": outcome.report, "logs": folder.logs, "history": folder.history}
+    lines += [f"  {name:<8} {shown_path(path)}" for name, path in paths.items() if path and path.exists()]
     lines += [f"  output   {outcome.output}"] if outcome.output else []
+    lines += [f"warning: {line}" for line in warning_lines(outcome.warnings)]
     if not outcome.final and not outcome.complete:
         # Most failures are caused by the learner's code or by an option, and would happen again without a change.
         first = "" if outcome.interrupted else "after fixing this, "

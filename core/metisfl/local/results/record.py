@@ -11,7 +11,14 @@ from pydantic import BaseModel, ConfigDict
 from pydantic.alias_generators import to_camel
 
 import metisfl
-from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
+from metisfl.api import (
+    ActivityDocument,
+    EvaluationDocument,
+    FederationDocument,
+    ModelDocument,
+    RoundDocument,
+    WarningDocument,
+)
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
 
@@ -27,6 +34,7 @@ class RunRecord(BaseModel):
     ending: str
     """Why the run ended, as text."""
 
+    warnings: Sequence[WarningDocument] = []
     federation_yaml: str
     document: FederationDocument
     rounds: Sequence[RoundDocument]

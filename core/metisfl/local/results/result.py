@@ -18,6 +18,7 @@ from rich.console import Console
 from rich.table import Table
 from safetensors import safe_open
 
+from metisfl.api import WarningDocument
 from metisfl.display.formatting import number
 from metisfl.local.results.metrics import metrics_by_round
 from metisfl.local.results.record import RunRecord
@@ -88,6 +89,9 @@ class RunResult:
 
     summary: str = field(repr=False)
     """What `metisfl run` prints at the end."""
+
+    warnings: list[WarningDocument] = field(default_factory=list)
+    """Problems on the way, each with `reason`, `learner`, `message` and the number of `rounds`."""
 
     @cached_property
     def model(self) -> dict[str, NDArray[Any]]:

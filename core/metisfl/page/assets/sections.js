@@ -8,6 +8,7 @@ import { RoundsSection } from "./rounds.js";
 import { SitesSection } from "./sites.js";
 import { showSummary } from "./summary.js";
 import { TimelineSection } from "./timeline.js";
+import { WarningsSection } from "./warnings.js";
 
 class SettingsSection {
   static fields = ["settings"];
@@ -25,7 +26,9 @@ class SettingsSection {
  * Each has `update(state)`, and `fields`, the fields of a ChangesDocument after whose change it is called. `time`
  * changes once a second. There is always a federation.
  */
-const SECTIONS = [MetricsSection, SitesSection, TimelineSection, LearnersSection, ModelsSection, RoundsSection, SettingsSection];
+const SECTIONS = [
+  WarningsSection, MetricsSection, SitesSection, TimelineSection, LearnersSection, ModelsSection, RoundsSection, SettingsSection,
+];
 
 export class Page {
   /** `actions.download(version)` saves a model version; a report has no actions. */

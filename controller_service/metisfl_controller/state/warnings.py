@@ -1,0 +1,108 @@
+"""The federation's list of warnings, and its table in the history."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from metisfl.api import WarningDocument
+from metisfl.api.warnings import WarningReason
+from metisfl.logs import ContextLogger
+from metisfl.wire.limits import MAX_WARNING_CHARACTERS
+
+MAX_LEARNERS = 20
+"""Number of learners that are named for one reason. One more entry stands for all others."""
+
+MAX_CUSTOM_REASONS = 16
+"""Limit for reasons that learners choose. It is separate, so that they cannot displace those of the controller."""
+
+_OWN_REASONS = frozenset(WarningReason)
+
+
+class WarningList:
+    """A bounded list with one entry for each reason and learner, oldest first. Use it on the event loop."""
+
+    def __init__(self, log: ContextLogger) -> None:
+        self._log = log
+        self._entries: dict[tuple[str, str], WarningDocument] = {}
+        self._per_reason: Counter[str] = Counter()
+        self._changed = False
+        self.has_new_entries = False
+        """Whether entries were added since the last call of `unsaved`."""
+
+    def __iter__(self) -> Iterator[WarningDocument]:
+        return iter(list(self._entries.values()))
+
+    def get(self, reason: str, learner: str) -> WarningDocument | None:
+        return self._entries.get((reason, learner))
+
+    def restore(self, stored: Iterable[WarningDocument]) -> None:
+        """Begin with the entries of an earlier controller."""
+        self._entries = {(entry.reason, entry.learner): entry for entry in stored}
+        self._per_reason = Counter(reason for reason, _ in self._entries)
+
+    def add(self, reason: str, message: str, *, learner: str = "", round: int = 0, rounds: int | None = None) -> None:
+        """Record a warning, and log it if it is new. Each `round` counts once, so repeating a call has no effect.
+        `rounds`: the total, if the caller counts them."""
+        if learner and (reason, learner) not in self._entries and (summary := self._overflow(reason)):
+            (reason, message), learner, round, rounds = summary, "", 0, 0
+        before = self.get(reason, learner)
+        counted, last = (before.rounds, before.last_round) if before else (0, 0)
+        entry = self._entries[reason, learner] = WarningDocument(
+            reason=str(reason),
+            learner=learner,
+            message=_one_line(message),
+            rounds=counted + (round > last) if rounds is None else rounds,
+            last_round=max(round, last),
+        )
+        self._changed |= entry != before
+        if before is None:
+            self._per_reason[reason] += 1
+            self.has_new_entries = True
+            self._log.warning("%s", entry)
+
+    def withdraw(self, reason: str, learner: str) -> None:
+        """Remove a warning that is no longer true, if there is one."""
+        if self._entries.pop((reason, learner), None) is not None:
+            self._per_reason[reason] -= 1
+            self._changed = True
+
+    def unsaved(self) -> list[WarningDocument] | None:
+        """All entries if any has changed since the last call, for the caller to store."""
+        changed, self._changed, self.has_new_entries = self._changed, False, False
+        return list(self) if changed else None
+
+    def _overflow(self, reason: str) -> tuple[str, str] | None:
+        """Reason and message of the entry that replaces a new one if the list has no room for it."""
+        if self._per_reason[reason] >= MAX_LEARNERS:
+            return reason, "this also applies to further learners, which are not listed"
+        if len({*self._per_reason, reason} - _OWN_REASONS) > MAX_CUSTOM_REASONS and not (
+            reason in _OWN_REASONS or reason in self._per_reason
+        ):
+            return WarningReason.TOO_MANY_WARNINGS, "learners have reported further warnings; see their logs"
+        return None
+
+
+def read_warnings(database: sqlite3.Connection) -> list[WarningDocument]:
+    rows = database.execute("SELECT reason, learner, message, rounds, last_round FROM warnings ORDER BY rowid")
+    return [WarningDocument(**dict(row)) for row in rows]
+
+
+def write_warnings(database: sqlite3.Connection, warnings: Iterable[WarningDocument]) -> None:
+    """Replace the stored list, in the caller's transaction."""
+    database.execute("DELETE FROM warnings")
+    database.executemany(
+        "INSERT INTO warnings (reason, learner, message, rounds, last_round) VALUES (?, ?, ?, ?, ?)",
+        [(each.reason, each.learner, each.message, each.rounds, each.last_round) for each in warnings],
+    )
+
+
+def _one_line(text: str) -> str:
+    """Learners' text is shown on terminals, so it must not contain control characters. Long text keeps its end, where
+    stack traces have the error."""
+    text = " ".join(text.split())
+    if len(text) > MAX_WARNING_CHARACTERS:
+        half = (MAX_WARNING_CHARACTERS - 1) // 2
+        text = f"{text[:half]}…{text[-half:]}"
+    return "".join(character if character.isprintable() else "?" for character in text)

@@ -1,0 +1,30 @@
+"""Warnings: problems that do not end a federation, but may make its result worse or less private than expected."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class WarningReason(StrEnum):
+    """Reasons of the controller's warnings. Learners add their own with `LearnerContext.warn`."""
+
+    NEVER_CONTRIBUTED = "NeverContributed"
+    """No update of this learner is in the model."""
+    TASK_FAILED = "TaskFailed"
+    """A learner could not train, for example because its code raised an exception or its weights became NaN."""
+    UPDATE_REFUSED = "UpdateRefused"
+    """The controller could not use a learner's update."""
+    EVALUATION_FAILED = "EvaluationFailed"
+    """A learner could not evaluate a version, so the metrics do not cover its examples."""
+    MODEL_UNCHANGED = "ModelUnchanged"
+    """After a round, learners received exactly the same model as before it."""
+    TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
+    """Version 0 met termination.targetMetric, so the published model was not trained."""
+    VALUES_CLIPPED = "ValuesClipped"
+    """Secure aggregation: a learner's update exceeded clippingRange."""
+    DOMINANT_WEIGHT = "DominantWeight"
+    """Secure aggregation: one learner had at least 90 % of the weight of a sum, which therefore hardly hides it."""
+    SETTINGS_CHANGED = "SettingsChanged"
+    """The federation continues from an archive or a claim whose fixed fields had other values."""
+    TOO_MANY_WARNINGS = "TooManyWarnings"
+    """Learners have reported more warnings than the list holds."""
