@@ -8,30 +8,30 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, assert_never
 
 from metisfl.api import FederationState
-from metisfl.api.requests import EndRequest, RoundRequest
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType
 from metisfl.wire.codecs import Encoding
-from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.kernels.runtime import OPENMP, Compiling
 from metisfl_controller.aggregation.kernels.schedule import Kernel
-from metisfl_controller.aggregation.registry import kernels_of, masked_rule_of, rule_of, usual_kernels
+from metisfl_controller.aggregation.registry import kernels_of, usual_kernels
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
 from metisfl_controller.conductor.gauges import update_gauges
-from metisfl_controller.conductor.masking import Masking
 from metisfl_controller.conductor.requested_round import RequestedRound
+from metisfl_controller.conductor.round_requests import RoundRequests
 from metisfl_controller.conductor.serving import Serving
+from metisfl_controller.conductor.summation.choice import summation_of
 from metisfl_controller.conductor.task_messages import stop_message, task_message
 from metisfl_controller.conductor.update_writer import UpdateWriter
 from metisfl_controller.conductor.upload_validation import UploadValidator
@@ -97,7 +97,6 @@ class Conductor:
         self._given_model: asyncio.Task[BinaryIO | None] | None = None
         self.metrics = metrics
         self.clock = clock
-        self.requested = requested
         self._engine = engine
         self._resumed = resumed = replace(resumed, request=requested.request if requested else None)
         self._log = log
@@ -142,7 +141,7 @@ class Conductor:
             update_writer=self.update_writer,
             compile_for=self._compile_for,
         )
-        self.masking = Masking(self.connections.send, self._handle)
+        self.summation = summation_of(federation.spec, self._versions, self.connections, self._background)
         self.delivery = Delivery(
             lambda: self.configuration.federation, uid, self.committed, open_destination, metrics, log
         )
@@ -151,13 +150,14 @@ class Conductor:
         takes too long."""
         number = incarnation(committed.incarnation, clock())
         self.machine = Machine(Plan.of(federation.spec, configuration.plan.room), uid, number, resumed, clock())
+        self.requests = RoundRequests(
+            requested, self.machine, self._versions, self._handle, self._background, clock, log
+        )
 
     def _rule_of(self, encoding: Encoding) -> Rule:
         spec = self.federation.spec
         context = RuleContext(spec.aggregation, encoding, self.committed.allocate, self.committed.store.directory)
-        if spec.secure_aggregation is not None:
-            return masked_rule_of(context, float(spec.secure_aggregation.clipping_range), self._engine.threads)
-        rule = rule_of(context)
+        rule = self.summation.rule_of(context)
         # Versions of this protocol are a mixture with the previous version, so that one is needed.
         rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
         return rule
@@ -183,13 +183,15 @@ class Conductor:
                 "models are aggregated with Numba's own threads"
             )
         if self.committed.layout is None:
-            # In the meantime, learners connect. Most have such models.
+            # Most models are float32, so their kernels are compiled while the learners connect.
             self._background.start(self._compile(usual_kernels(self.federation.spec)))
             if self._open_given_model is not None and self.committed.outcome is None:
                 self._given_model = self._background.start(self._fetch_given_model(self._open_given_model()))
         elif self.committed.outcome is None:
             await self._compile_for(self.committed.layout)
-            await self._versions.resume(self._resumed.masked)
+            await self._versions.resume()
+            if self._resumed.summation is not None:
+                await self.summation.resume(self._resumed.summation)
         self.delivery.start()
 
     async def _compile_for(self, layout: Layout) -> None:
@@ -247,34 +249,13 @@ class Conductor:
         spec = configuration.federation.spec
         self.registry.amend(spec, configuration.plan)
         self._handle(m.PlanChanged(Plan.of(spec, configuration.plan.room)))
-        self.connections.end_displaced()
+        self.connections.end_removed()
         self.delivery.notify()
-
-    # ---- what an aggregator asks for
-
-    def request_round(self, asked: RoundRequest, model: Buffer) -> None:
-        """Give up what was requested before, if it has not ended. There must be a version 0."""
-        deadline = asked.deadline_seconds or self.machine.plan.round_deadline
-        self.requested = RequestedRound(asked, self.clock() + deadline, model)
-        self._log.info("a round is requested", extra={"id": asked.id, "train": asked.train})
-        self._handle(m.RoundRequested(self.requested.request))
-
-    def end(self, asked: EndRequest) -> None:
-        self._handle(m.EndRequested(asked.complete, asked.message))
-
-    async def _take_model(self, requested: RequestedRound, base_version: int) -> None:
-        model = await requested.take_model(base_version, self.committed)
-        self._handle(await self._versions.take(base_version, model, keep=self.machine.versions))
-
-    async def _end_request(self, requested: RequestedRound, ended: m.RequestEnded) -> None:
-        await requested.end(ended, self.committed)
-        if ended.failure:
-            self._log.error("the requested round has failed: %s", ended.failure, extra={"id": requested.asked.id})
 
     # ---- what users ask for
 
     def pause(self, paused: bool) -> None:
-        """Begin no further round, or go on."""
+        """Pause the run after the current round, or resume it."""
         self._log.info("paused by a user" if paused else "resumed by a user")
         self._handle(m.Paused(paused))
 
@@ -338,24 +319,18 @@ class Conductor:
                 self._background.start(self._adopt(task))
             case m.AdoptGivenModel(learner):
                 self._background.start(self._adopt_given(self.registry.learners[learner]))
-            case m.TakeModel(request):
-                assert self.requested is not None
-                assert request.base_version is not None
-                self._background.start(self._take_model(self.requested, request.base_version))
-            case m.RequestEnded():
-                assert self.requested is not None
-                self._background.start(self._end_request(self.requested, command))
+            case m.TakeModel() | m.RequestEnded():
+                self.requests.execute(command)
             case m.BeginRound(number):
                 assert self.machine.started_at is not None
                 self._background.start(self._versions.begin(number, self.machine.started_at))
+                self._background.start(self.summation.begin())
             case m.Fold():
                 self._background.start(self._versions.fold(command))
             case m.Drop(task, reason):
                 self.validator.drop(task, reason)
-            case m.TellRoster() | m.PassShares() | m.AskForShares():
-                self.masking.tell(command)
-            case m.StoreSum(masked):
-                self._background.start(self._store_sum(masked))
+            case m.SummationCommand():
+                self.summation.execute(command)
             case m.CommitRound():
                 self._background.start(self._commit(command))
             case m.RecordMetrics():
@@ -370,12 +345,13 @@ class Conductor:
                 self.metrics.evaluations_missed.inc(last - first + 1)
             case m.End():
                 self._background.start(self._end(command))
+            case _:
+                assert_never(command)
 
     def _dispatch(self, command: m.Dispatch) -> None:
         message = task_message(command, self.federation.spec, self.clock())
         message.uncommitted.extend(self.validator.uncommitted(command.task.learner))
-        if self.requested is not None and command.task.kind is Kind.TRAIN:
-            self.requested.fill(message)
+        self.requests.fill(message, command.task.kind)
         if command.task.kind is Kind.INITIALISE:
             message.without_ties = self.connections.ties_are_known(command.task.learner)
         else:
@@ -409,11 +385,10 @@ class Conductor:
         self._handle(result)
         self.delivery.notify()
 
-    async def _store_sum(self, masked: m.MaskedSum) -> None:
-        self._handle(await self._versions.store_sum(masked))
-
     async def _commit(self, command: m.CommitRound) -> None:
-        self._handle(await self._versions.commit(command, keep=self.machine.versions))
+        keep, closed_at = self.machine.versions, self.clock()
+        failure = await self.summation.before_finish(command)
+        self._handle(failure or await self._versions.commit(command, keep, closed_at))
         self.delivery.notify()
 
     async def _record_metrics(self, known: m.RecordMetrics) -> None:

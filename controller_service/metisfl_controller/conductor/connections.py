@@ -212,10 +212,10 @@ class Connections:
                 self._end_stream(learner, StreamRefusedError(f"{learner.id} is listed in spec.security.revoked"))
                 self._mark_lost(learner, "listed in spec.security.revoked")
 
-    def end_displaced(self) -> None:
+    def end_removed(self) -> None:
         """End the leases of learners whose group was removed, or has become too small for them."""
-        for learner in self.registry.displaced():
-            words = f"{learner.id} no longer has a place in the federation"
+        for learner in self.registry.removed():
+            words = f"{learner.id} is no longer a member of the federation"
             self._end_stream(learner, StreamRefusedError(words))
             self._mark_lost(learner, words)
 

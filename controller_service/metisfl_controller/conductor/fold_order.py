@@ -3,7 +3,7 @@
 Deterministic aggregation adds updates in the order of the learners, because floating-point sums depend on the order of
 their terms. So an update waits until every learner before it has delivered or has left the round permanently. A lost
 learner may return, so updates wait for it until the round closes. There is one exception: if a learner joins a running
-round or gets its place back, updates of learners after it may already have been added.
+round or becomes a member again, updates of learners after it may already have been added.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from metisfl.spec.protocol import ProtocolSpec, ProtocolType
+from metisfl_controller.conductor.summation.masked import stored_progress
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
@@ -12,15 +13,13 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
     """Read the stored state into `committed`. Raises StateError."""
     snapshot = await committed.load()
     version = snapshot.latest.version if snapshot.latest else None
-    masked = None if snapshot.outcome else await committed.in_store(committed.store.masked_sum)
     return Resumed(
         version=version,
         started_at=snapshot.started_at,
         ended=snapshot.outcome is not None,
         observed=committed.observed,
         learners=committed.learners,
-        masked=masked if await committed.in_store(committed.store.can_read_masked_sum) else None,
-        unopened=masked.commit if masked else None,
+        summation=None if snapshot.outcome else await stored_progress(committed),
         counted=await _counted(committed, protocol, version),
     )
 

@@ -12,13 +12,10 @@ from dataclasses import dataclass, field
 from typing import BinaryIO
 
 from metisfl.logs import ContextLogger
-from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.wire.codecs import CodecError, Encoding
 from metisfl.wire.layout import Buffer, Layout, LayoutError
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
-from metisfl_controller.aggregation.masked import Contribution, MaskedMean
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.fold_order import FoldOrder
@@ -103,7 +100,7 @@ class Versions:
         assert committed.layout is not None
         assert rule is not None
         layout, store = committed.layout, committed.store
-        # What was accepted in a round that was given up is in no version.
+        # Updates that an abandoned round had accepted are not in any version.
         self.accepted.clear()
         try:
             version = await self.serving.encode(number, model, rule.control())
@@ -127,9 +124,9 @@ class Versions:
         self.serving.begin(stored, version, keep_base=rule.needs_base)
         return m.Committed(number)
 
-    async def resume(self, masked: m.MaskedSum | None) -> None:
-        """Serve the newest version that an earlier controller committed, if learners may still need it. `masked`: the
-        masked sum that was being opened. Raises StateError."""
+    async def resume(self) -> None:
+        """Serve the newest version that an earlier controller committed, if learners may still need it. Raises
+        StateError."""
         stored = self.committed.latest
         if stored is None or self.committed.outcome is not None:
             return
@@ -141,17 +138,7 @@ class Versions:
         except (OSError, ValueError) as error:
             raise StateError(f"cannot continue from version {stored.version}: {error}") from error
         self.serving.begin(stored, version, keep_base=rule.needs_base)
-        if masked is not None:
-            await self._resume_sum(masked)
         self.log.info("resumed at model version %d", stored.version)
-
-    async def _resume_sum(self, masked: m.MaskedSum) -> None:
-        """Raises StateError."""
-        rule, store = self._masked_rule, self.committed.store
-        content = await self.committed.in_store(lambda: store.read_masked_sum(self.committed.allocate))
-        await self.engine.begin(rule, await self.serving.base())
-        await self.engine.run(lambda: rule.take_sum(content))
-        self.accepted.update(masked.reports)
 
     async def _make_rule(self) -> Rule:
         assert self.committed.layout is not None
@@ -165,15 +152,10 @@ class Versions:
         """`started_at`: when the first round of the federation began."""
         assert self._rule is not None
         self.abandon()
-        if self.committed.transport.masked:
-            # Updates that an abandoned attempt had accepted are not in any version.
-            self.accepted.clear()
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
         async with self._turn:
             beginning = self.engine.begin(self._rule, await self.serving.base())
-        if self.committed.transport.masked:
-            await self.committed.in_store(self.committed.store.discard_masked_sum)
         await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
         await beginning
 
@@ -228,50 +210,25 @@ class Versions:
             for fold in rest:
                 self._used(self.uploads.of(fold.task))
 
-    async def store_sum(self, masked: m.MaskedSum) -> m.SumStored:
-        """Make the round's masked sum durable, after all of its uploads were added."""
+    async def after_all_folds(self, read: Callable[[], Buffer]) -> Buffer:
+        """Fold the round's remaining uploads, and then call `read` in the engine's thread."""
         assert self._order is not None
-        rule = self._masked_rule
         async with self._turn:
             folds = [await self._queue(fold) for fold in self._order.rest()]
-            adding = self.engine.run(rule.masked_sum, after_folds=True)
+            reading = self.engine.run(read, after_folds=True)
         await asyncio.gather(*folds)
-        content = await adding
-        await self.committed.in_store(lambda: self.committed.store.write_masked_sum(masked, content))
-        return m.SumStored(masked)
-
-    async def _open_sum(self, opening: m.SumOpening) -> None:
-        """Remove the masks from the round's sum. Raises SecureAggregationError."""
-        rule, masked = self._masked_rule, opening.masked
-        masks = await asyncio.to_thread(opening.unmasking.masks)
-        for position in sorted(opening.unmasking.wrong):
-            learner = masked.tasks[position].learner
-            self.log.warning("a wrong share was left out; check this learner", extra={"learner": learner})
-        contributions = [
-            Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
-            for report in masked.reports.values()
-        ]
-        await self.engine.run(lambda: rule.open(masks, len(masked.roster.members), contributions))
-
-    @property
-    def _masked_rule(self) -> MaskedMean:
-        assert isinstance(self._rule, MaskedMean)
-        return self._rule
+        return await reading
 
     async def commit(
-        self, command: m.CommitRound, keep: Set[int]
-    ) -> m.Committed | m.AggregationFailed | m.SumNotOpened:
+        self, command: m.CommitRound, keep: Set[int], closed_at: float
+    ) -> m.Committed | m.AggregationFailed:
         """Create the model, and commit it as the newest version. `keep`: earlier versions whose files are still
-        needed."""
+        needed. `closed_at`: when the round stopped waiting for learners."""
         assert self.committed.layout is not None
         assert self._rule is not None
-        layout, rule, closed_at = self.committed.layout, self._rule, self.clock()
+        layout, rule = self.committed.layout, self._rule
         try:
-            if command.opening is not None:
-                await self._open_sum(command.opening)
             model = await self._finish()
-        except SecureAggregationError as error:
-            return m.SumNotOpened(str(error))
         except ValueError as error:
             return m.AggregationFailed(f"round {command.number}: {error}")
         aggregated_at = self.clock()

@@ -3,20 +3,20 @@ threads.
 
     gathering → initialising → (between → training → committing)* → evaluating → ended
 
-With secure aggregation, `opening` comes between training and committing.
+A training that needs the learners again before its round can be committed adds the phase `closing`.
 
 Round r creates model version r from version r - 1. Version 0 is the initial model. Learners report the metrics of a
 version when they receive it for training, and those of the last version in a separate evaluation.
 
-This module contains the phases and their transitions. Other modules implement the phases: `gathering`, `initial_model`,
-`training` with the protocol of the federation, `opening` and `final_evaluation`.
+This module contains the phases and their transitions. Other modules implement the phases: `start`, `training` with the
+protocol of the federation, and `evaluation`. `sources` decides when a round is due.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import replace
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -28,13 +28,11 @@ from metisfl_controller.rounds.evaluation.judge import EvaluationJudge
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
-from metisfl_controller.rounds.requests import Request
+from metisfl_controller.rounds.sources import Due, source_of
 from metisfl_controller.rounds.start.gathering import Gathering
 from metisfl_controller.rounds.start.initial_model import InitialModel
 from metisfl_controller.rounds.training.choice import training_of
-from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation
-from metisfl_controller.rounds.training.masked.opening import Opening
-from metisfl_controller.rounds.training.masked.training import MaskedTraining
+from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -59,21 +57,17 @@ class Machine:
         self._judging = EvaluationJudge(self.termination, self._out.append)
         self.evaluators = Evaluators(self._learners, self._out.append, resumed.version)
         self._final: FinalEvaluation | None = None
-        self._opening: Opening | None = None
-        self._request = resumed.request
-        """Rounds on request: the one under way."""
-        if resumed.masked is not None:
-            self._opening = Opening(resumed.masked, self.ready, self._out.append, now)
-        elif resumed.unopened is not None and isinstance(self._training, MaskedTraining):
-            self._training.repeat(resumed.unopened)
+        self._source = source_of(plan, self._out.append, resumed.request)
         self._returning = resumed.version is not None
         """The controller was restarted, and learners are reconnecting."""
         self._early: dict[str, EvaluationReport] = {}
         """Metrics of the current version that reconnecting learners reported before its round began."""
         self._now = now
         self.paused = False
-        """No round begins, as a user wishes."""
+        """A user has paused the run, so no round begins."""
         self._stopped = False
+        if resumed.summation is not None:
+            self._apply(resumed.summation)
 
     @property
     def ready(self) -> Mapping[str, m.LearnerReady]:
@@ -86,9 +80,9 @@ class Machine:
         return self._training.status
 
     @property
-    def waits_for_request(self) -> bool:
-        """Rounds on request: there is nothing to do."""
-        return self.plan.on_request and self.phase is Phase.BETWEEN and self._request is None
+    def why_idle(self) -> str:
+        """Why no round is due; empty if one is due or in progress."""
+        return self._source.why_idle if self.phase is Phase.BETWEEN else ""
 
     @property
     def participants(self) -> Mapping[str, Participant]:
@@ -106,8 +100,8 @@ class Machine:
         self._now = now
         self._learners.selector.observe(event)
         if self.phase is not Phase.ENDED:
-            self.evaluators.take(event)
-            self._take(event)
+            self.evaluators.handle(event)
+            self._apply(event)
             self._advance()
         commands = self._out.copy()
         self._out.clear()
@@ -127,20 +121,20 @@ class Machine:
 
     # ---- events
 
-    def _take(self, event: m.Event) -> None:
+    def _apply(self, event: m.Event) -> None:
         match event:
             case m.LearnerReady():
                 self._learner_ready(event)
             case m.LearnerLost(learner):
                 self._learners.ready.pop(learner, None)
                 self._training.lost(learner)
-                self._drop_displaced()
+                self._update_members()
             case m.InitialModelVerified(task) if self.expects(task):
                 self._initial.arrived()
                 self.phase = Phase.COMMITTING
                 self._out.append(m.AdoptInitialModel(task))
             case m.InitialModelUnusable(message):
-                self._fail("InitialModelFailed", message)
+                self._fail(RunReason.INITIAL_MODEL_FAILED, message)
             case m.UpdateVerified(task, report) if self.expects(task):
                 self._training.delivered(task, report, self._now)
             case m.UpdateRejected(task, why) if self.expects(task):
@@ -149,32 +143,26 @@ class Machine:
                 self._task_failed(task, why)
             case m.Evaluated():
                 self._evaluated_by(event)
-            case m.KeysAnnounced() | m.SecretsShared():
-                self._training.exchanged(event)
-            case m.SumStored(masked):
-                self._opening = Opening(masked, self.ready, self._out.append, self._now)
-                self.phase = Phase.OPENING
-            case m.ContributorsConfirmed(task, signature) if self._opening is not None:
-                self._opening.confirmed(task, signature)
-            case m.SharesOpened(task, shares) if self._opening is not None:
-                self._opening.answered(task, shares)
-            case m.SumNotOpened(why):
-                self._fail("SecureAggregationFailed", f"the sum of the masked updates could not be opened: {why}")
+            case m.SummationEvent():
+                self._training.handle(event, self._now)
+                if self._training.closing:
+                    self.phase = Phase.CLOSING
+            case m.SummationFailed(reason, message):
+                self._fail(reason, message)
             case m.Committed(version):
                 self.version, self._early = version, {}
                 self._training.committed(version)
-                self._opening = None
                 self.phase = Phase.BETWEEN
             case m.AggregationFailed(message):
-                self._fail_round("AggregationFailed", message)
+                self._fail_round(RunReason.AGGREGATION_FAILED, message)
             case m.RoundRequested(request) if self.version is not None:
-                self._take_request(request)
+                if self._source.accept(request):
+                    self._interrupt("another model has been given")
             case m.EndRequested(complete, message):
-                self._request = None
-                self._end(Conclusion("ParentEnded", message, complete))
+                self._end(Conclusion(RunReason.PARENT_ENDED, message, complete))
             case m.PlanChanged(plan):
                 self._next_plan = plan
-                self._drop_displaced()
+                self._update_members()
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():
@@ -182,18 +170,16 @@ class Machine:
             case _:
                 pass
 
-    def _drop_displaced(self) -> None:
+    def _update_members(self) -> None:
         """Uses the latest plan, even during a round. Otherwise, a round would wait for learners that no longer exist
         after scaling down."""
-        self._training.drop_displaced((self._next_plan or self.plan).has_place)
+        self._training.update_members((self._next_plan or self.plan).is_member)
 
     def _learner_ready(self, event: m.LearnerReady) -> None:
         learner = event.learner
         self._learners.ready[learner] = event
         match self.phase:
             case Phase.INITIALISING if self._initial.returned(learner):
-                pass
-            case Phase.OPENING if self._opening and self._opening.appeared(learner):
                 pass
             case phase if phase.has_training and self._training.appeared(learner, self._now):
                 pass
@@ -205,8 +191,6 @@ class Machine:
     def _task_failed(self, task: TaskId, why: str) -> None:
         self._initial.failed(task)
         self._training.failed(task, why)
-        if self._opening is not None:
-            self._opening.failed(task)
         if self._final is not None:
             self._final.failed(task)
 
@@ -226,7 +210,7 @@ class Machine:
             Phase.INITIALISING: self._watch_initialisation,
             Phase.BETWEEN: self._between,
             Phase.TRAINING: self._watch_round,
-            Phase.OPENING: self._watch_opening,
+            Phase.CLOSING: self._watch_closing,
             Phase.EVALUATING: self._watch_final_evaluation,
         }
         before = None
@@ -251,7 +235,7 @@ class Machine:
 
     def _gather(self) -> None:
         if self._stopped:
-            self._fail("Stopped", "a user stopped the run before there was a model")
+            self._fail(RunReason.STOPPED, "a user stopped the run before there was a model")
             return
         if not self._gathering.done(self._now):
             return
@@ -261,7 +245,9 @@ class Machine:
         elif self._initial.ask(self._now):
             self.phase = Phase.INITIALISING
         else:
-            self._fail("InitialModelFailed", "no learner could provide initial weights; see the learners' logs")
+            self._fail(
+                RunReason.INITIAL_MODEL_FAILED, "no learner could provide initial weights; see the learners' logs"
+            )
 
     def _watch_initialisation(self) -> None:
         if self.plan.initial_model_is_given:
@@ -269,47 +255,30 @@ class Machine:
         if self._stopped or not self._initial.under_way(self._now):
             self.phase = Phase.GATHERING
 
-    def _take_request(self, request: Request) -> None:
-        """Also in the middle of another one's round. What is being committed is waited for."""
-        self._request = request
-        if self.phase in (Phase.TRAINING, Phase.OPENING, Phase.EVALUATING):
-            self._training.abandon("another model has been given")
-            self._final = self._opening = None
+    def _interrupt(self, why: str) -> None:
+        """Abandon the current round or evaluation. A commit in progress is completed."""
+        if self.phase in (Phase.TRAINING, Phase.CLOSING, Phase.EVALUATING):
+            self._training.abandon(why)
+            self._final = None
             self.phase = Phase.BETWEEN
-
-    def _begin_request(self) -> bool:
-        """Rounds on request: take the next step that leads to a round; says whether that can begin."""
-        assert self.version is not None
-        request = self._request
-        if request is None:
-            return False
-        if request.base_version is None:
-            self._request = replace(request, base_version=self.version + 1)
-            self.phase = Phase.COMMITTING
-            self._out.append(m.TakeModel(self._request))
-        elif request.base_version < self.version:
-            self._end_request()
-        elif self._now >= request.deadline_at:
-            self._end_request(f"{self._why_wait()} at the deadline")
-        elif not request.train:
-            # The evaluation ends the request, not the federation, so it needs no conclusion.
-            self._evaluate_last(Conclusion("", ""))
-        else:
-            self._training.adopt(request.plan(self.plan, self._now))
-            return True
-        return False
-
-    def _end_request(self, failure: str = "") -> None:
-        assert self._request is not None
-        self._out.append(m.RequestEnded(self._request, failure))
-        self._request = None
-        self.phase = Phase.BETWEEN
 
     def _between(self) -> None:
         assert self.version is not None
-        if self.plan.on_request and not self._begin_request():
-            return
-        ending = self.termination.by_rounds(self.version) or self._ending
+        match self._source.next(self.version, self._now):
+            case Due.ROUND:
+                self._begin_round(self.version)
+            case Due.EVALUATION:
+                self._evaluate_last(None)
+            case Due.COMMIT:
+                self.phase = Phase.COMMITTING
+            case Due.TIMEOUT:
+                self._fail_round(RunReason.TOO_FEW_LEARNERS, f"{self._why_wait()} at the deadline")
+            case Due.NOTHING:
+                pass
+
+    def _begin_round(self, version: int) -> None:
+        """Begin the round that is due, unless the run ends, is paused or has too few learners."""
+        ending = self.termination.by_rounds(version) or self._ending
         if ending is not None:
             self._evaluate_last(ending)
         elif self.paused:
@@ -318,44 +287,34 @@ class Machine:
             self._returning = False
             self.started_at = self._now if self.started_at is None else self.started_at
             self.phase = Phase.TRAINING
-            self._training.begin(self.version, self._early, self._now)
+            self._training.adopt(self._source.plan(self.plan, self._now))
+            self._training.begin(version, self._early, self._now)
 
     def _watch_round(self) -> None:
         if self._judge(self._training.settled_evaluation(self._now, closing=False)):
             return
         ending = self._ending
-        match self._training.next_step(self._now, last=ending is not None):
+        step = self._training.next_step(self._now, last=ending is not None)
+        if isinstance(step, Close):
+            if not self._judge(self._training.settled_evaluation(self._now, closing=True)):
+                self._follow(step)
+        elif ending is not None:
+            self._evaluate_last(ending)
+        else:
+            self._follow(step)
+
+    def _watch_closing(self) -> None:
+        self._follow(self._training.next_step(self._now, last=False))
+
+    def _follow(self, step: Step | None) -> None:
+        match step:
             case Close():
-                if not self._judge(self._training.settled_evaluation(self._now, closing=True)):
-                    self.phase = Phase.COMMITTING
-                    self._training.commit()
-            case _ if ending is not None:
-                self._evaluate_last(ending)
+                self.phase = Phase.COMMITTING
+                self._training.commit()
             case BeginAgain():
                 self.phase = Phase.BETWEEN
             case GiveUp(reason, message):
                 self._fail_round(reason, message)
-
-    def _watch_opening(self) -> None:
-        assert self._opening is not None
-        if commit := self._opening.next_step(self._now):
-            self.phase = Phase.COMMITTING
-            self._out.append(commit)
-        elif self._opening.why_not:
-            self._begin_again(self._opening.why_not)
-
-    def _begin_again(self, why: str) -> None:
-        """The round's sum could not be opened: repeat the round with new keys."""
-        assert self._opening is not None
-        assert isinstance(self._training, MaskedTraining)
-        commit, self._opening = self._opening.masked.commit, None
-        message = f"round {commit.number}: the sum of the masked updates could not be opened: {why}"
-        if commit.attempts >= self.plan.max_attempts:
-            self._fail_round("SecureAggregationFailed", message)
-        else:
-            self._out.append(m.LogWarning(f"{message}; the round begins again with the same contributors"))
-            self._training.repeat(commit)
-            self.phase = Phase.BETWEEN
 
     def _judge(self, settled_evaluation: SettledEvaluation | None) -> bool:
         """Process the final metrics of a version. Returns whether they end the federation."""
@@ -390,12 +349,13 @@ class Machine:
         else:
             self._end(conclusion, version)
 
-    def _evaluate_last(self, conclusion: Conclusion) -> None:
+    def _evaluate_last(self, conclusion: Conclusion | None) -> None:
+        """Evaluate the newest version without training. `conclusion`: None if only the evaluation is due."""
         assert self.version is not None
-        self._training.abandon(conclusion.message)
+        self._training.abandon(conclusion.message if conclusion else "the model is only evaluated")
         self.phase = Phase.EVALUATING
         missing = None if self._judging.knows(self.version) else Evaluation(self.version, dict(self._early))
-        plan = self._request.plan(self.plan, self._now) if self._request else self.plan
+        plan = self._source.plan(self.plan, self._now)
         self._final = FinalEvaluation.begin(
             conclusion, plan, missing, self._learners, self.evaluators, self.version, self._now, self._returning
         )
@@ -407,21 +367,20 @@ class Machine:
         part = self._final.learners_part
         if part is not None and (conclusion := self._judging.record(part.evaluation, conclusive=True)):
             self._final.conclusion = conclusion
-        if self._request is None:
+        if self._source.ended():
+            self._final, self.phase = None, Phase.BETWEEN
+        else:
             self._end(self._final.full_conclusion(self.termination.remark))
-        else:
-            self._final = None
-            self._end_request()
 
-    def _fail_round(self, reason: str, message: str) -> None:
-        """No version comes of the round. One that was requested is the aggregator's to repeat."""
-        if self._request is None:
+    def _fail_round(self, reason: RunReason, message: str) -> None:
+        """The round creates no version. Its source decides whether that ends the federation."""
+        self._training.abandon(message)
+        if self._source.failed(message):
+            self.phase = Phase.BETWEEN
+        else:
             self._fail(reason, message)
-        else:
-            self._training.abandon(message)
-            self._end_request(message)
 
-    def _fail(self, reason: str, message: str) -> None:
+    def _fail(self, reason: RunReason, message: str) -> None:
         self._end(Conclusion(reason, message, complete=False))
 
     def _end(self, conclusion: Conclusion, published: int | None = None) -> None:
@@ -433,14 +392,14 @@ class Machine:
 
     @property
     def _ending(self) -> Conclusion | None:
-        """Why the run is to end with what it has, if it is."""
+        """Why the run must end now with its newest version; None if it continues."""
         if self._stopped:
-            return Conclusion("Stopped", f"a user stopped the run at version {self.version}")
+            return Conclusion(RunReason.STOPPED, f"a user stopped the run at version {self.version}")
         return self.termination.by_time(self.started_at, self._now)
 
     def _why_wait(self) -> str:
-        if self.waits_for_request:
-            return "waiting for the next model from the aggregator's parent"
+        if self.why_idle:
+            return self.why_idle
         if self.phase in (Phase.GATHERING, Phase.BETWEEN):
             return f"waiting for learners: {len(self.ready)} ready, {self.plan.min_learners} needed"
         return "waiting for the next round"

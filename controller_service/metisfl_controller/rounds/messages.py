@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from metisfl.secure_aggregation.roster import Announcement, Roster
-from metisfl.secure_aggregation.unmasking import Unmasking
+from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
@@ -35,7 +34,7 @@ class LearnerReady:
 
 @dataclass(frozen=True)
 class LearnerLost:
-    """Its lease has ended, it has left, it was refused, or its code does not respond."""
+    """A learner's lease has ended, it has left, it was refused, or its code does not respond."""
 
     learner: str
 
@@ -97,7 +96,7 @@ class EvaluatorReady:
 
 @dataclass(frozen=True)
 class EvaluatorLost:
-    """Its lease has ended, it has left, it was refused, or its code does not respond."""
+    """An evaluator's lease has ended, it has left, it was refused, or its code does not respond."""
 
     evaluator: str
 
@@ -111,58 +110,16 @@ class EvaluatorReported:
     report: EvaluationReport
 
 
-@dataclass(frozen=True)
-class KeysAnnounced:
-    """Secure aggregation: a learner has created keys for its task."""
-
-    task: TaskId
-    keys: Announcement
+class SummationEvent:
+    """Base class of the events of a scheme that protects updates. The state machine passes them to the training."""
 
 
 @dataclass(frozen=True)
-class SecretsShared:
-    """Secure aggregation: a learner's encrypted shares, by the position of their recipient in the roster."""
+class SummationFailed:
+    """A protected sum cannot be used, and repeating its round could reveal single updates. The federation fails."""
 
-    task: TaskId
-    shares: Mapping[int, bytes]
-
-
-Exchanged = KeysAnnounced | SecretsShared
-
-
-@dataclass(frozen=True)
-class SharesOpened:
-    """Secure aggregation: a contributor's answer to `AskForShares`, by the position of the learner whose secret it
-    is."""
-
-    task: TaskId
-    shares: Mapping[int, bytes]
-
-
-@dataclass(frozen=True)
-class ContributorsConfirmed:
-    """Secure aggregation: a contributor has signed what it was told, before it answers."""
-
-    task: TaskId
-    signature: bytes
-
-
-@dataclass(frozen=True)
-class SumStored:
-    """The masked sum and the list of its contributors are durable."""
-
-    masked: MaskedSum
-
-
-@dataclass(frozen=True)
-class SumNotOpened:
-    """The masks of a sum could not be removed, although enough contributors have answered.
-
-    The round is not repeated. By analysing the answers further than `Unmasking` does, the controller might still be
-    able to remove the masks, and could then compare the sum with another one that lacks one learner.
-    """
-
-    why: str
+    reason: RunReason
+    message: str
 
 
 @dataclass(frozen=True)
@@ -188,7 +145,7 @@ class PlanChanged:
 
 @dataclass(frozen=True)
 class RoundRequested:
-    """An aggregator has a model from its parent. A request before it is given up."""
+    """An aggregator has a model from its parent. An unfinished earlier request is abandoned."""
 
     request: Request
 
@@ -227,12 +184,8 @@ Event = (
     | UpdateRejected
     | TaskFailed
     | Evaluated
-    | KeysAnnounced
-    | SecretsShared
-    | SharesOpened
-    | ContributorsConfirmed
-    | SumStored
-    | SumNotOpened
+    | SummationEvent
+    | SummationFailed
     | EvaluatorReady
     | EvaluatorLost
     | EvaluatorReported
@@ -319,7 +272,7 @@ class TakeModel:
 
 @dataclass(frozen=True)
 class RequestEnded:
-    """What was requested is done, or has failed: `failure` says why."""
+    """A requested round or evaluation has ended. `failure`: why it failed; empty if it succeeded."""
 
     request: Request
     failure: str = ""
@@ -351,6 +304,10 @@ class Drop:
     reason: str
 
 
+class SummationCommand:
+    """Base class of the commands of a scheme that protects updates. The conductor passes them to its summation."""
+
+
 @dataclass(frozen=True)
 class CommitRound:
     """Finish the aggregation, and make the new version durable."""
@@ -364,78 +321,8 @@ class CommitRound:
     tasks: tuple[TaskId, ...]
     """Tasks whose results are in the version."""
 
-    opening: SumOpening | None = None
-    """Secure aggregation: the shares that remove the masks."""
-
-
-@dataclass(frozen=True)
-class MaskedSum:
-    """The sum of a round's masked updates, and everything that is needed to remove the masks."""
-
-    commit: CommitRound
-    roster: Roster
-    tasks: tuple[TaskId, ...]
-    """Tasks of the learners in the roster, in the same order."""
-
-    shared: frozenset[int]
-    """Learners that have shared their secrets: positions in the roster."""
-
-    reports: Mapping[TaskId, TrainingReport]
-    """Of the contributors."""
-
-    largest_examples: int
-
-    @property
-    def contributors(self) -> frozenset[int]:
-        """Learners whose updates are in the sum: positions in the roster."""
-        done = set(self.commit.tasks)
-        return frozenset(position for position, task in enumerate(self.tasks) if task in done)
-
-
-@dataclass(frozen=True)
-class SumOpening:
-    """A masked sum, and the shares that remove the masks."""
-
-    masked: MaskedSum
-    unmasking: Unmasking
-
-
-@dataclass(frozen=True)
-class TellRoster:
-    """Secure aggregation: send the roster to a learner, with its own `position`."""
-
-    task: TaskId
-    roster: Roster
-    position: int
-    largest_examples: int
-    """Number of examples with weight 1."""
-
-
-@dataclass(frozen=True)
-class PassShares:
-    """Secure aggregation: send a learner the shares that the others have encrypted for it, by their positions."""
-
-    task: TaskId
-    shares: Mapping[int, bytes]
-
-
-@dataclass(frozen=True)
-class StoreSum:
-    """Secure aggregation: store the masked sum, before learners are asked to remove the masks."""
-
-    masked: MaskedSum
-
-
-@dataclass(frozen=True)
-class AskForShares:
-    """Secure aggregation: ask a contributor for the shares that open the sum of `contributors`, by position.
-
-    A learner with an identity key first confirms these. Then it is asked again, with all `confirmations` by position.
-    """
-
-    task: TaskId
-    contributors: frozenset[int]
-    confirmations: Mapping[int, bytes] = field(default_factory=dict)
+    before_finish: SummationCommand | None = None
+    """What the summation must do with the sum before the rule can use it."""
 
 
 @dataclass(frozen=True)
@@ -472,7 +359,7 @@ class End:
     """The federation has ended. `published`: the version to publish; None if there is none."""
 
     complete: bool
-    reason: str
+    reason: RunReason
     message: str
     published: int | None
 
@@ -489,10 +376,7 @@ Command = (
     | BeginRound
     | Fold
     | Drop
-    | TellRoster
-    | PassShares
-    | StoreSum
-    | AskForShares
+    | SummationCommand
     | CommitRound
     | RecordMetrics
     | VersionsMissed

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from metisfl_controller.rounds.bookkeeping.selector import History
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.messages import CommitRound, MaskedSum
+from metisfl_controller.rounds.messages import SummationEvent
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.values.tasks import TaskId
 
@@ -18,8 +18,8 @@ class Phase(StrEnum):
     INITIALISING = "initialising"
     BETWEEN = "between"
     TRAINING = "training"
-    OPENING = "opening"
-    """Secure aggregation: learners are asked for what removes the masks from their sum."""
+    CLOSING = "closing"
+    """The round has its updates, and the training needs the learners once more, such as to unmask their sum."""
 
     COMMITTING = "committing"
     EVALUATING = "evaluating"
@@ -28,7 +28,7 @@ class Phase(StrEnum):
     @property
     def has_training(self) -> bool:
         """Whether there is a model to train from, and training has not ended."""
-        return self in (Phase.BETWEEN, Phase.TRAINING, Phase.OPENING, Phase.COMMITTING)
+        return self in (Phase.BETWEEN, Phase.TRAINING, Phase.CLOSING, Phase.COMMITTING)
 
 
 @dataclass(frozen=True)
@@ -48,11 +48,8 @@ class Resumed:
     learners: Mapping[str, History] = field(default_factory=dict)
     """The history of each learner, for the selection."""
 
-    masked: MaskedSum | None = None
-    """Secure aggregation: the newest round's sum, which has not been opened."""
-
-    unopened: CommitRound | None = None
-    """Secure aggregation: who is in that sum. This is also known after the sum was discarded to repeat the round."""
+    summation: SummationEvent | None = None
+    """How far the protected sum of an uncommitted round had got. The training receives it as its first event."""
 
     request: Request | None = None
     """Rounds on request: the last one, if its model was committed."""
@@ -64,6 +61,4 @@ class Resumed:
     def phase(self) -> Phase:
         if self.ended:
             return Phase.ENDED
-        if self.masked is not None:
-            return Phase.OPENING
         return Phase.GATHERING if self.version is None else Phase.BETWEEN

@@ -68,7 +68,7 @@ class Plan:
     weigh: Weigh = training_examples
     selection: Selection = field(default_factory=All)
     max_attempts: int = 3
-    places: Mapping[str, int] | None = None
+    group_sizes: Mapping[str, int] | None = None
     """Number of learners in each group. None: any learner may take part."""
 
     revoked: frozenset[str] = frozenset()
@@ -110,7 +110,7 @@ class Plan:
             initial_model_is_given=spec.initial_model.from_ is not InitialModelSource.FIRST_LEARNER,
             weigh=WEIGHTINGS[spec.aggregation.weighting],
             selection=selection,
-            places={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
+            group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
             revoked=frozenset(spec.security.revoked),
             max_duration=termination.max_duration_seconds,
             target=_target(termination.target_metric),
@@ -134,16 +134,16 @@ class Plan:
         )
 
     @property
-    def has_one_place(self) -> bool:
+    def has_one_learner(self) -> bool:
         """Whether the federation never has more than one learner that trains."""
-        return self.places is not None and sum(self.places.values()) == 1
+        return self.group_sizes is not None and sum(self.group_sizes.values()) == 1
 
-    def has_place(self, learner: str) -> bool:
+    def is_member(self, learner: str) -> bool:
         """Whether a learner, `<group>-<ordinal>`, that is not connected may still connect."""
-        if self.places is None:
+        if self.group_sizes is None:
             return learner not in self.revoked
         group, _, ordinal = learner.rpartition("-")
-        return learner not in self.revoked and int(ordinal) < self.places.get(group, 0)
+        return learner not in self.revoked and int(ordinal) < self.group_sizes.get(group, 0)
 
     def evaluates(self, version: int) -> bool:
         """Whether learners evaluate this version when they download it to train on."""

@@ -21,6 +21,7 @@ from metisfl.api import (
     RoundProgress,
     UpdateDocument,
 )
+from metisfl.api.reasons import RunReason
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
@@ -36,7 +37,7 @@ from metisfl_controller.state.registry import Learner
 _STATES = {
     Phase.INITIALISING: FederationState.INITIALISING,
     Phase.TRAINING: FederationState.TRAINING,
-    Phase.OPENING: FederationState.TRAINING,
+    Phase.CLOSING: FederationState.TRAINING,
     Phase.COMMITTING: FederationState.TRAINING,
     Phase.EVALUATING: FederationState.EVALUATING,
     Phase.ENDED: FederationState.EVALUATING,  # for the moment until the outcome is durable
@@ -94,17 +95,21 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     """State, reason and message."""
     machine, outcome, output = conductor.machine, conductor.committed.outcome, conductor.delivery.document
     if outcome is not None and conductor.delivering and output is not None:
-        return FederationState.DELIVERING, "DeliveringModel", f"the published model is being copied to {output.url}"
+        return (
+            FederationState.DELIVERING,
+            RunReason.DELIVERING_MODEL,
+            f"the published model is being copied to {output.url}",
+        )
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
-    if machine.waits_for_request:
-        return FederationState.TRAINING, "", "waiting for the next model from the aggregator's parent"
+    if machine.why_idle:
+        return FederationState.TRAINING, "", machine.why_idle
     if machine.phase is Phase.BETWEEN and machine.paused:
         told = f"no round begins after round {machine.version} until the run is resumed"
-        return FederationState.TRAINING, "Paused", told
+        return FederationState.TRAINING, RunReason.PAUSED, told
     if machine.phase in (Phase.GATHERING, Phase.BETWEEN):
         told = f"{len(machine.ready)} of at least {machine.plan.min_learners} learners are ready"
-        return FederationState.WAITING_FOR_LEARNERS, "LearnersMissing", told
+        return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, told
     return _STATES[machine.phase], "", machine.termination.remark
 
 

@@ -32,20 +32,20 @@ def request_routes(conductor: Conductor) -> APIRouter:
 
     @routes.get("/v1/rounds/requested", summary="The round that was requested last")
     async def requested() -> RequestedRoundDocument:
-        if conductor.requested is None:
+        if conductor.requests.current is None:
             raise HTTPException(404, "no round has been requested yet")
-        return conductor.requested.document(committed, conductor.machine.round)
+        return conductor.requests.current.document(committed, conductor.machine.round)
 
     @routes.post("/v1/rounds", summary="Make a round from the model in the body, a safetensors file", status_code=202)
     async def request_round(request: Request, asked: Annotated[RoundRequest, Query()]) -> RequestedRoundDocument:
-        before = conductor.requested
+        before = conductor.requests.current
         if before is None or before.asked.id != asked.id or before.failure:
-            conductor.request_round(asked, await _model(request))
+            conductor.requests.request_round(asked, await _model(request))
         return await requested()
 
     @routes.post("/v1/federation/end", summary="End the federation, as its parent has", status_code=204)
     async def end(asked: EndRequest) -> Response:
-        conductor.end(asked)
+        conductor.requests.end_federation(asked)
         return Response(status_code=204)
 
     async def _model(request: Request) -> Buffer:

@@ -150,7 +150,7 @@ class Servicer:
                 self._conductor.failed(learner, message.failure)
             case "masking":
                 try:
-                    self._conductor.masking.take(learner, message.masking)
+                    self._conductor.summation.receive(learner.id, message.masking)
                 except ValueError as error:
                     raise UploadError(f"secure aggregation: {error}") from error
             case _:

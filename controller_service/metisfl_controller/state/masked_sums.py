@@ -17,7 +17,8 @@ from typing import Any
 
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.wire.layout import Buffer, aligned_zeros
-from metisfl_controller.rounds.messages import CommitRound, MaskedSum
+from metisfl_controller.rounds.messages import CommitRound
+from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.models import Allocate, read_buffers, write_tensors

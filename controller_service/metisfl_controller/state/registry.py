@@ -131,15 +131,15 @@ class Registry:
             != (self.parameters[learner.group], learner.group in self.evaluators)
         ]
 
-    def displaced(self) -> list[Learner]:
+    def removed(self) -> list[Learner]:
         """Learners with a lease whose group was removed, or has become too small for them."""
-        return [learner for learner in self._by_lease.values() if not self._has_place(learner)]
+        return [learner for learner in self._by_lease.values() if not self._is_member(learner)]
 
-    def _has_place(self, learner: Learner) -> bool:
+    def _is_member(self, learner: Learner) -> bool:
         return learner.ordinal < self.sizes.get(learner.group, 0)
 
     def _forget_if_gone(self, learner: Learner) -> None:
-        if not learner.lease and not self._has_place(learner):
+        if not learner.lease and not self._is_member(learner):
             del self.learners[learner.id]
 
     @property

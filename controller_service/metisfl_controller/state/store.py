@@ -30,7 +30,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.messages import MaskedSum
+from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
 from metisfl_controller.state.database import connect
 from metisfl_controller.state.history import RoundHistory

@@ -12,6 +12,8 @@ class RunReason(StrEnum):
     """Fewer learners are ready than a round needs."""
     PAUSED = "Paused"
     """A user has paused the run; the next round begins when it is resumed."""
+    DELIVERING_MODEL = "DeliveringModel"
+    """Training has ended, and the published model is being copied to spec.output."""
     STOPPED = "Stopped"
     """A user has stopped the run before its end."""
     PARENT_ENDED = "ParentEnded"

@@ -133,7 +133,7 @@ async def test_who_loses_its_place_is_shut_out_at_once(secured: Callable[..., An
         await first.enter()
         await second.enter()
         edit(tmp_path, learnerGroups=[{**groups[0], "maxLearners": 1}])
-        async with refused(grpc.StatusCode.FAILED_PRECONDITION, "a-1 no longer has a place in the federation"):
+        async with refused(grpc.StatusCode.FAILED_PRECONDITION, "a-1 is no longer a member of the federation"):
             while True:
                 await second.receive()
         await first.task("INITIALISE")

@@ -101,7 +101,7 @@ def test_nobody_waits_for_learners_without_a_share(registry: Registry) -> None:
     shares = PartitionPlan(count=2, offsets={"a": 0}, sizes={"a": 2})
     plan = Plan.of(spec, shares.room)
     assert (plan.expected_learners, plan.min_learners) == (2, 2)
-    assert [plan.has_place(learner) for learner in ("a-1", "a-2")] == [True, False]
+    assert [plan.is_member(learner) for learner in ("a-1", "a-2")] == [True, False]
     registry.amend(spec, shares)
     assert registry.desired == 2
 
@@ -111,7 +111,7 @@ def test_learners_that_were_scaled_away_are_forgotten_once_they_are_gone(registr
         registry.join("a", ordinal, "", now=1.0)
     amend(registry, replicas=1)
     assert list(registry.learners) == ["a-0", "a-1"]
-    assert registry.displaced() == [registry.learners["a-1"]]
+    assert registry.removed() == [registry.learners["a-1"]]
     registry.end(registry.learners["a-1"], "silent")
     assert list(registry.learners) == ["a-0"]
     registry.end(registry.learners["a-0"], "silent")

@@ -50,7 +50,7 @@ class Evaluators:
         """Reports of the newest version, and of those that evaluators are working on."""
         self._conclusive: list[Observed] = []
 
-    def take(self, event: m.Event) -> None:
+    def handle(self, event: m.Event) -> None:
         """Events that do not concern evaluators are ignored."""
         match event:
             case m.EvaluatorReady(name, running):
@@ -145,7 +145,7 @@ class Evaluators:
         each.reported = version
 
     def _released(self, name: str) -> None:
-        """It stopped working without a result."""
+        """An evaluator has stopped working without a result."""
         each = self.present[name]
         if each.task is not None:
             version, each.task = each.task.base_version, None

@@ -78,16 +78,17 @@ class EvaluatorsPart:
 
 @dataclass
 class FinalEvaluation:
-    """`conclusion`: why there are no more rounds. `learners_part`: None if the learners' metrics are already known."""
+    """`conclusion`: why there are no more rounds; None if a parent has requested the evaluation. `learners_part`: None
+    if the learners' metrics are already known."""
 
-    conclusion: Conclusion
+    conclusion: Conclusion | None
     learners_part: LearnersPart | None
     evaluators_part: EvaluatorsPart
 
     @classmethod
     def begin(
         cls,
-        conclusion: Conclusion,
+        conclusion: Conclusion | None,
         plan: Plan,
         evaluation: Evaluation | None,
         learners: Learners,
@@ -130,6 +131,7 @@ class FinalEvaluation:
     def full_conclusion(self, remark: str) -> Conclusion:
         """The conclusion, with the names of those whose metrics of the last version are missing, and the remark, if
         any."""
+        assert self.conclusion is not None
         message = self.conclusion.message
         if self.learners_part is not None and not self.learners_part.evaluation.reports:
             message += "; no learner evaluated the last version in time"

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass
 from typing import Protocol
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.participation import Participant
 from metisfl_controller.rounds.plan import Plan
@@ -38,9 +39,9 @@ class Close:
 
 @dataclass(frozen=True)
 class GiveUp:
-    """The federation has failed."""
+    """The round has failed, and has no attempts left."""
 
-    reason: str
+    reason: RunReason
     message: str
 
 
@@ -63,7 +64,11 @@ class SettledEvaluation:
 
 class Training(Protocol):
     """Creates one model version after the other: `begin`, the learners' events, `next_step` until it returns Close,
-    `commit`, and `committed` once the version is durable. Times are on the clock of the machine's `now`."""
+    `commit`, and `committed` once the version is durable. Times are on the clock of the machine's `now`.
+
+    A training that needs the learners again after `commit` becomes `closing` with one of its own events. Then
+    `next_step` and `commit` are called once more.
+    """
 
     @property
     def status(self) -> RoundStatus | None:
@@ -77,6 +82,10 @@ class Training(Protocol):
     def versions(self) -> Set[int]:
         """Earlier versions that running tasks refer to."""
 
+    @property
+    def closing(self) -> bool:
+        """Whether the round accepts no more updates, but waits for learners before it can be committed."""
+
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan from the next version on. Its protocol is the same."""
 
@@ -88,7 +97,7 @@ class Training(Protocol):
 
     def lost(self, learner: str) -> None: ...
 
-    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool]) -> None:
         """Stop waiting for lost learners that were removed from the federation or revoked, and wait again for those
         that were added again."""
 
@@ -104,8 +113,8 @@ class Training(Protocol):
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         """An expected result has arrived."""
 
-    def exchanged(self, message: m.Exchanged) -> None:
-        """A message of the key exchange for secure aggregation."""
+    def handle(self, event: m.SummationEvent, now: float) -> None:
+        """An event of the scheme that protects the updates, such as a message of a key exchange."""
 
     def rejected(self, task: TaskId, why: str) -> None:
         """An expected result must not be used."""

@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from metisfl.api.reasons import RunReason
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.graph import LARGEST_COMPLETE
 from metisfl.secure_aggregation.identities import Identities
@@ -22,6 +23,7 @@ from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.requests import Request
+from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from tests.unit.secure_aggregation.sessions import identities
 
@@ -49,7 +51,7 @@ class SimulatedLearner:
     identities: Identities | None = None
     sessions: dict[str, LearnerSession] = field(default_factory=dict)
     uploads: dict[str, np.ndarray] = field(default_factory=dict)
-    shared: dict[str, m.SecretsShared] = field(default_factory=dict)
+    shared: dict[str, masks.SecretsShared] = field(default_factory=dict)
 
     def does(self, command: Any) -> list[m.Event]:
         """What it tells the controller."""
@@ -64,29 +66,29 @@ class SimulatedLearner:
             case m.Dispatch():
                 self.running = str(task)
                 self.sessions = {str(task): self.sessions.get(str(task)) or LearnerSession(self.identities)}
-                return [m.KeysAnnounced(task, self.sessions[str(task)].announcement)]
+                return [masks.KeysAnnounced(task, self.sessions[str(task)].announcement)]
         session = self.sessions.get(str(task))
         if session is None:
             return [m.TaskFailed(task, "the keys are gone")]
         match command:
-            case m.TellRoster() if self.refuses:
+            case masks.SendRoster() if self.refuses:
                 return [m.TaskFailed(task, self.refuses)]
-            case m.TellRoster(_, roster, position):
+            case masks.SendRoster(_, roster, position):
                 if str(task) not in self.shared:
-                    self.shared[str(task)] = m.SecretsShared(task, session.share(roster, position))
+                    self.shared[str(task)] = masks.SecretsShared(task, session.share(roster, position))
                 return [self.shared[str(task)]]
-            case m.PassShares() if str(task) in self.uploads:
+            case masks.PassShares() if str(task) in self.uploads:
                 return []
-            case m.PassShares(_, shares):
+            case masks.PassShares(_, shares):
                 session.accept(shares)
                 self.uploads = {str(task): update(self.name, task.base_version)}
                 session.mask(self.uploads[str(task)])
                 return [m.UpdateVerified(task, m.TrainingReport(self.examples, 1))]
-            case m.AskForShares(_, contributors, confirmations) if self.identities and not confirmations:
-                return [m.ContributorsConfirmed(task, session.confirm(contributors, ""))]
-            case m.AskForShares(_, contributors, confirmations):
+            case masks.AskForShares(_, contributors, confirmations) if self.identities and not confirmations:
+                return [masks.ContributorsConfirmed(task, session.confirm(contributors, ""))]
+            case masks.AskForShares(_, contributors, confirmations):
                 shares = session.answer(contributors, "", confirmations)
-                return [m.SharesOpened(task, dict.fromkeys(shares, bytes(66)) if self.answers_wrongly else shares)]
+                return [masks.SharesOpened(task, dict.fromkeys(shares, bytes(66)) if self.answers_wrongly else shares)]
         raise AssertionError(command)
 
 
@@ -106,14 +108,14 @@ class Simulation:
     """Learners that do not return by themselves."""
     now: float = 0.0
     version: int | None = None
-    stored: m.MaskedSum | None = None
+    stored: masks.MaskedSum | None = None
     unopened: m.CommitRound | None = None
     end: m.End | None = None
     commits: list[m.CommitRound] = field(default_factory=list)
     said: list[Any] = field(default_factory=list)
     incarnation: int = 0
     restarts: bool = False
-    places: dict[TaskId, tuple[str, int]] = field(default_factory=dict)
+    positions: dict[TaskId, tuple[str, int]] = field(default_factory=dict)
     """Session and position."""
     shared: dict[str, set[int]] = field(default_factory=dict)
     answered: dict[str, set[str]] = field(default_factory=dict)
@@ -129,7 +131,8 @@ class Simulation:
         self.incarnation += 1
         self.queue: deque[Any] = deque()
         self.staged: dict[str, np.ndarray] = {}
-        resumed = Resumed(self.version, masked=self.stored, unopened=self.unopened)
+        discarded = masks.SumDiscarded(self.unopened) if self.unopened else None
+        resumed = Resumed(self.version, summation=masks.SumStored(self.stored) if self.stored else discarded)
         plan = Plan(
             expected_learners=self.learners,
             min_learners=self.min_contributors,
@@ -195,17 +198,17 @@ class Simulation:
                 self.commit(0)
             case m.TakeModel(request):
                 self.commit(request.base_version)
-            case m.StoreSum(masked):
+            case masks.StoreSum(masked):
                 first = self.unopened or masked.commit
                 assert masked.commit.contributors == first.contributors, "two sums would differ by single updates"
                 self.stored, self.stored_total = masked, self.total.copy()
                 self.unopened = masked.commit
-                self.tell(m.SumStored(masked))
+                self.tell(masks.SumStored(masked))
             case m.CommitRound():
                 try:
-                    apply_masks(self.total, command.opening.unmasking.masks())
+                    apply_masks(self.total, command.before_finish.unmasking.masks())
                 except SecureAggregationError as error:
-                    self.tell(m.SumNotOpened(str(error)))
+                    self.tell(m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, str(error)))
                     return
                 expected = sum(update(task.learner, task.base_version).astype(np.int64) for task in command.tasks)
                 assert np.array_equal(self.total, (expected % 2**32).astype(np.uint32))
@@ -215,29 +218,29 @@ class Simulation:
                 self.commit(command.number)
             case m.End():
                 self.end = command
-            case m.Dispatch(task) | m.TellRoster(task) | m.PassShares(task) | m.AskForShares(task):
+            case m.Dispatch(task) | masks.SendRoster(task) | masks.PassShares(task) | masks.AskForShares(task):
                 self._note(command)
                 self.fault(self, self.sites[task.learner], command)
                 site = self.sites[task.learner]
                 if site.alive and not self.restarts:
                     for event in site.does(command):
                         self.staged |= site.uploads
-                        if isinstance(event, m.SharesOpened):
-                            self.answered.setdefault(self.places[task][0], set()).add(task.learner)
+                        if isinstance(event, masks.SharesOpened):
+                            self.answered.setdefault(self.positions[task][0], set()).add(task.learner)
                         self.tell(event)
 
     def _note(self, command: Any) -> None:
         match command:
-            case m.TellRoster(task, roster, position):
-                self.places[task] = roster.session, position
-            case m.PassShares(task, shares) if self.learners <= LARGEST_COMPLETE:
-                session, position = self.places[task]
+            case masks.SendRoster(task, roster, position):
+                self.positions[task] = roster.session, position
+            case masks.PassShares(task, shares) if self.learners <= LARGEST_COMPLETE:
+                session, position = self.positions[task]
                 sharing = {*shares, position}
                 assert self.shared.setdefault(session, sharing) == sharing, "all hear of the same learners, for ever"
 
     def given_up(self) -> set[str]:
         """Sessions whose sums were asked for, and are in no version."""
-        committed = {self.places[task][0] for commit in self.commits for task in commit.tasks}
+        committed = {self.positions[task][0] for commit in self.commits for task in commit.tasks}
         return self.answered.keys() - committed
 
     def commit(self, version: int) -> None:
@@ -249,13 +252,13 @@ def test_a_round_without_faults_is_one_exchange_and_one_question() -> None:
     f = Simulation(5)
     assert f.run().complete
     assert [len(commit.tasks) for commit in f.commits] == [5] * ROUNDS
-    asked = [command for command in f.said if isinstance(command, m.AskForShares)]
+    asked = [command for command in f.said if isinstance(command, masks.AskForShares)]
     assert len(asked) == 5 * ROUNDS
-    sessions = {command.roster.session for command in f.said if isinstance(command, m.TellRoster)}
+    sessions = {command.roster.session for command in f.said if isinstance(command, masks.SendRoster)}
     assert len(sessions) == ROUNDS
 
 
-@pytest.mark.parametrize("step", [m.Dispatch, m.TellRoster, m.PassShares, m.AskForShares])
+@pytest.mark.parametrize("step", [m.Dispatch, masks.SendRoster, masks.PassShares, masks.AskForShares])
 @pytest.mark.parametrize("lost", [1, 2, 3])
 def test_learners_lost_at_any_step_cost_at_most_another_attempt(step: type, lost: int) -> None:
     """With five learners, three open a sum; whether or not these remain, no version is wrong."""
@@ -270,10 +273,10 @@ def test_learners_lost_at_any_step_cost_at_most_another_attempt(step: type, lost
     assert f.run().complete
     assert len(f.commits) == ROUNDS
     assert len(died) == lost
-    assert f.commits[1].attempts == (2 if step is m.AskForShares and lost == 3 else 1)
+    assert f.commits[1].attempts == (2 if step is masks.AskForShares and lost == 3 else 1)
 
 
-@pytest.mark.parametrize("step", [m.Dispatch, m.TellRoster, m.PassShares, m.AskForShares])
+@pytest.mark.parametrize("step", [m.Dispatch, masks.SendRoster, masks.PassShares, masks.AskForShares])
 def test_a_restarted_learner_that_is_needed_begins_the_round_again_at_once(step: type) -> None:
     """It has no keys any more; the others need not wait for a deadline to find out."""
     died: list[float] = []
@@ -292,7 +295,7 @@ def test_a_restarted_learner_that_is_needed_begins_the_round_again_at_once(step:
 
 def test_a_learner_that_never_gets_through_the_exchange_of_keys_ends_the_round_by_its_deadlines() -> None:
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
-        if isinstance(command, m.PassShares) and site.name == "a-0":
+        if isinstance(command, masks.PassShares) and site.name == "a-0":
             f.dies(site)
 
     f = Simulation(3, fault)
@@ -302,7 +305,7 @@ def test_a_learner_that_never_gets_through_the_exchange_of_keys_ends_the_round_b
     assert f.now < 11 * 100.0, "ten attempts"
 
 
-@pytest.mark.parametrize("step", [m.TellRoster, m.PassShares, m.AskForShares])
+@pytest.mark.parametrize("step", [masks.SendRoster, masks.PassShares, masks.AskForShares])
 def test_a_restarted_controller_goes_on_with_new_keys_or_the_same_contributors(step: type) -> None:
     restarted = []
 
@@ -315,14 +318,14 @@ def test_a_restarted_controller_goes_on_with_new_keys_or_the_same_contributors(s
     assert f.run().complete
     assert len(f.commits) == ROUNDS
     (stored,) = restarted
-    if step is m.AskForShares:
+    if step is masks.AskForShares:
         assert f.commits[1].tasks == stored.commit.tasks, "the same sum is opened"
     else:
         assert stored is None
         assert all(task.incarnation == 2 for task in f.commits[1].tasks)
 
 
-@pytest.mark.parametrize("step", [m.TellRoster, m.PassShares, m.AskForShares])
+@pytest.mark.parametrize("step", [masks.SendRoster, masks.PassShares, masks.AskForShares])
 def test_a_suspended_run_goes_on_without_anybodys_keys(step: type) -> None:
     suspended = []
 
@@ -345,7 +348,7 @@ def test_a_round_is_repeated_only_if_its_first_sum_stays_closed(seed: int) -> No
     random, repeated = Random(seed), 0
 
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
-        if isinstance(command, m.AskForShares) and random.random() < 0.4:
+        if isinstance(command, masks.AskForShares) and random.random() < 0.4:
             f.dies(site)
 
     for _ in range(5):
@@ -353,7 +356,7 @@ def test_a_round_is_repeated_only_if_its_first_sum_stays_closed(seed: int) -> No
         end = f.run()
         assert end.complete or end.reason == "SecureAggregationFailed"
         for session in f.given_up():
-            members = next(c.roster for c in f.said if isinstance(c, m.TellRoster) and c.roster.session == session)
+            members = next(c.roster for c in f.said if isinstance(c, masks.SendRoster) and c.roster.session == session)
             assert len(f.answered[session]) < members.graph.threshold
             repeated += 1
     assert repeated
@@ -426,7 +429,7 @@ def test_a_learner_that_refuses_to_answer_ends_the_federation_with_the_reason() 
     """Three learners, three needed: each attempt fails, and none gives a version."""
 
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
-        if isinstance(command, m.AskForShares) and site.name == "a-0":
+        if isinstance(command, masks.AskForShares) and site.name == "a-0":
             site.sessions.clear()
 
     f = Simulation(3, fault)
@@ -461,19 +464,19 @@ def test_a_wrong_share_is_replaced_where_others_are_left() -> None:
 def test_a_task_of_another_learner_opens_nothing() -> None:
     f = Simulation(3)
     task = TaskId("uid", 1, Kind.TRAIN, 0, "b-0", 1)
-    f.tell(m.KeysAnnounced(task, LearnerSession().announcement))
-    f.tell(m.SharesOpened(task, {0: bytes(66)}))
+    f.tell(masks.KeysAnnounced(task, LearnerSession().announcement))
+    f.tell(masks.SharesOpened(task, {0: bytes(66)}))
     assert f.run().complete
 
 
 @pytest.mark.parametrize(("quorum_percent", "contributors"), [(50, 4), (100, 5)])
 def test_a_learner_that_returns_after_the_exchange_is_not_waited_for(quorum_percent: int, contributors: int) -> None:
     """It still has its task, but the others have no masks with it."""
-    steps = [m.TellRoster, m.PassShares]
+    steps = [masks.SendRoster, masks.PassShares]
 
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
         if steps and isinstance(command, steps[0]):
-            if steps.pop(0) is m.TellRoster:
+            if steps.pop(0) is masks.SendRoster:
                 f.sites["a-0"].alive = False
                 f.tell(m.LearnerLost("a-0"))
             else:
@@ -523,7 +526,7 @@ def test_learners_with_more_examples_than_they_announced_get_their_full_weight()
     f = Simulation(3)
     f.sites["a-1"].examples, f.sites["a-2"].examples = 100, 1000
     assert f.run().complete
-    assert all(command.masked.largest_examples >= 1000 for command in f.said if isinstance(command, m.StoreSum))
+    assert all(command.masked.largest_examples >= 1000 for command in f.said if isinstance(command, masks.StoreSum))
     assert [commit.attempts for commit in f.commits] == [1] * ROUNDS
     assert sum(isinstance(command, m.BeginRound) for command in f.said) == ROUNDS + 1
 
@@ -536,7 +539,10 @@ def test_the_examples_of_a_learner_that_has_left_do_not_shrink_the_others_weight
     f = Simulation(4, fault, away={"a-0"})
     f.sites["a-0"].examples = 10**12
     assert f.run().complete
-    assert [command.masked.largest_examples for command in f.said if isinstance(command, m.StoreSum)][1:] == [10, 10]
+    assert [command.masked.largest_examples for command in f.said if isinstance(command, masks.StoreSum)][1:] == [
+        10,
+        10,
+    ]
 
 
 def test_keys_of_before_a_learners_restart_are_in_no_roster() -> None:
@@ -552,7 +558,7 @@ def test_keys_of_before_a_learners_restart_are_in_no_roster() -> None:
 @pytest.mark.parametrize("straggler", [False, True])
 def test_a_requested_round_is_weighed_again_within_its_deadline_only(straggler: bool) -> None:
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
-        if straggler and isinstance(command, m.PassShares) and site.name == "a-0":
+        if straggler and isinstance(command, masks.PassShares) and site.name == "a-0":
             site.alive = False
 
     f = Simulation(4, fault, on_request=True, away={"a-0"})

@@ -133,7 +133,7 @@ class World:
                 if self.plan.buffering is not None:
                     assert len(self.folded) == self.plan.buffering.size
                 else:
-                    # Who is shut out or has failed takes the place of one who was asked beyond the needed.
+                    # Excluded and failed participants are first subtracted from the over-selected ones.
                     spared = max(self.plan.over_select, len((self.plan.revoked | self.failed) & set(command.lost)))
                     needed = max(1, len(command.participants) - spared)
                     assert len(command.contributors) >= quorum_of(needed, self.plan.quorum_percent)

@@ -36,7 +36,7 @@ policies = st.one_of(
 
 @st.composite
 def candidates(draw: st.DrawFn) -> list[Candidate]:
-    places = draw(st.sets(st.tuples(st.sampled_from("abc"), st.integers(0, 12)), min_size=1, max_size=20))
+    members = draw(st.sets(st.tuples(st.sampled_from("abc"), st.integers(0, 12)), min_size=1, max_size=20))
     return [
         Candidate(
             learner,
@@ -45,7 +45,7 @@ def candidates(draw: st.DrawFn) -> list[Candidate]:
             rounds=draw(st.integers(0, 5)),
             metrics=draw(st.dictionaries(st.just("loss"), st.floats(0, 10))),
         )
-        for learner in by_number(f"{group}-{ordinal}" for group, ordinal in places)
+        for learner in by_number(f"{group}-{ordinal}" for group, ordinal in members)
     ]
 
 

@@ -19,7 +19,7 @@ from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.rounds.plan import Plan, Target, quorum_of
 from metisfl_controller.state.registry import SETUP_SECONDS, JoinRefusedError, Registry, UnknownLeaseError
 
-PLACES = {"a": 2, "b-c": 1}
+GROUP_SIZES = {"a": 2, "b-c": 1}
 
 
 def spec(**changes: Any) -> FederationSpec:
@@ -135,7 +135,7 @@ def test_a_learner_that_loads_its_data_may_be_silent_for_longer(registry: Regist
     assert registry.expired(SETUP_SECONDS) == []
     assert registry.expired(SETUP_SECONDS + 1) == [learner]
     learner.has_been_ready = True
-    # Rounds count on it, also while another process takes its place.
+    # Rounds count on it, also while another process replaces it.
     assert registry.join("a", 0, "", now=100.0) is learner
     assert registry.expired(120.5) == [learner]
     registry.end(learner)
@@ -206,7 +206,12 @@ def test_a_plan_that_makes_no_sense_is_refused(text: str) -> None:
 
 def test_a_plan_from_the_defaults() -> None:
     assert Plan.of(spec()) == Plan(
-        expected_learners=3, min_learners=3, quorum_percent=100, round_deadline=600, max_rounds=10, places=PLACES
+        expected_learners=3,
+        min_learners=3,
+        quorum_percent=100,
+        round_deadline=600,
+        max_rounds=10,
+        group_sizes=GROUP_SIZES,
     )
 
 
@@ -214,7 +219,7 @@ def test_places_are_those_of_the_groups_without_the_revoked() -> None:
     outside = [{"name": "b-c", "replicas": 2}, {"name": "out", "external": True, "maxLearners": 2}]
     plan = Plan.of(spec(learnerGroups=outside, security={"revoked": ["b-c-0"]}))
     asked = ("b-c-0", "b-c-1", "b-c-2", "out-1", "out-2", "a-0")
-    assert [learner for learner in asked if plan.has_place(learner)] == ["b-c-1", "out-1"]
+    assert [learner for learner in asked if plan.is_member(learner)] == ["b-c-1", "out-1"]
 
 
 def test_a_plan_from_everything() -> None:
@@ -238,7 +243,7 @@ def test_a_plan_from_everything() -> None:
         evaluate_every=2,
         max_duration=60,
         target=Target("loss", at_most=-0.5),
-        places=PLACES,
+        group_sizes=GROUP_SIZES,
     )
     assert [version for version in range(6) if plan.evaluates(version)] == [0, 2, 4]
     assert Plan.of(spec(selection={"minLearners": 1})).min_learners == 1

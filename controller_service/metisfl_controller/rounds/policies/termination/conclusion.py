@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import MetricSource
 
 
 @dataclass(frozen=True)
 class Conclusion:
-    """`reason`: a documented CamelCase word. `message`: a sentence for users."""
+    """`message`: a sentence for users."""
 
-    reason: str
+    reason: RunReason
     message: str
     complete: bool = True
     """False if the federation has failed."""

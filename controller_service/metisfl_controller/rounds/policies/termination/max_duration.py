@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 
 
@@ -16,4 +17,4 @@ class MaxDuration:
         """`started_at`: when the first round began, possibly with an earlier controller; None before that."""
         if self.seconds is None or started_at is None or now - started_at < self.seconds:
             return None
-        return Conclusion("MaxDurationReached", f"{self.seconds:g} seconds have passed")
+        return Conclusion(RunReason.MAX_DURATION_REACHED, f"{self.seconds:g} seconds have passed")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 
 
@@ -15,4 +16,4 @@ class MaxRounds:
         """`version`: the newest one. Round r creates version r."""
         if version < self.rounds:
             return None
-        return Conclusion("MaxRoundsReached", f"all {self.rounds} rounds are done")
+        return Conclusion(RunReason.MAX_ROUNDS_REACHED, f"all {self.rounds} rounds are done")

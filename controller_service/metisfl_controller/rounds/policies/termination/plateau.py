@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 
@@ -43,7 +44,7 @@ class PlateauWatch:
         best_version, best = self._best
         by = f" by more than {self._plateau.min_delta:g}" if self._plateau.min_delta else ""
         return Conclusion(
-            "Plateau",
+            RunReason.PLATEAU,
             f"{metric_name(self.metric, self.source)} has not improved{by} in {self._since} evaluated versions: "
             f"{best:.6g} at version {best_version}, {value:.6g} at version {version}",
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
 
@@ -42,4 +43,6 @@ class TargetMetric:
         if self._in_a_row < self._target.patience:
             return None
         row = f", in {self._target.patience} evaluated versions in a row" if self._target.patience > 1 else ""
-        return Conclusion("TargetMetricReached", f"version {version} reached {self._target}: {value:.6g}{row}")
+        return Conclusion(
+            RunReason.TARGET_METRIC_REACHED, f"version {version} reached {self._target}: {value:.6g}{row}"
+        )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.names import by_number
 
@@ -30,7 +31,7 @@ class TooFewLearners:
             return None
         there = f": {', '.join(by_number(ready))}" if ready else ""
         return Conclusion(
-            "TooFewLearners",
+            RunReason.TOO_FEW_LEARNERS,
             f"for {self.seconds:g} seconds fewer than {self.minimum} learners were ready; now {len(ready)}{there}",
             complete=False,
         )

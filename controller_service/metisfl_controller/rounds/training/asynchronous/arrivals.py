@@ -1,5 +1,5 @@
 """Results of training without rounds: which of them count, in which version, and with which weight; see
-`buffer_training`."""
+`training`."""
 
 from __future__ import annotations
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Set
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -90,6 +91,10 @@ class BufferTraining:
         evaluated = set() if self._evaluations.version is None else {self._evaluations.version}
         return evaluated | {task.base_version for task in self._tasks}
 
+    @property
+    def closing(self) -> bool:
+        return False
+
     def expects(self, task: TaskId) -> bool:
         return task in self._work.get(task.learner, ())
 
@@ -138,10 +143,10 @@ class BufferTraining:
         all_failed = 0 < len(ready) <= len(self._failed) and ready <= self._failed.keys() - self._busy
         if all_failed and self._newest == 0 and not self._arrivals.buffer:
             why = failures_in_words(self._failed)
-            return GiveUp("LearnersFailed", f"every learner failed before any update had arrived: {why}")
+            return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
         if now >= self._deadline_at or all_failed:
             if self._attempt >= self._plan.max_attempts:
-                return GiveUp("NoUpdates", self._no_updates_message)
+                return GiveUp(RunReason.NO_UPDATES, self._no_updates_message)
             attempt = self._attempt + 1
             self._restart_deadline(now)
             self._attempt = attempt
@@ -207,20 +212,20 @@ class BufferTraining:
     def lost(self, learner: str) -> None:
         """The result of its task may still arrive."""
 
-    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool]) -> None:
         """No round waits for learners here."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         self._done(task)
         if task.base_version == self._evaluations.version:
-            self._evaluations.stop_waiting_for(task.learner)  # it has begun with that
+            self._evaluations.stop_waiting_for(task.learner)  # A learner evaluates before it trains.
         self._arrivals.add(task, report)
         self._waiting_since, self._attempt = now, 1
         if self._open:
             self._fold_waiting()
 
-    def exchanged(self, message: m.Exchanged) -> None:
-        """Masks need rounds, so there are no keys."""
+    def handle(self, event: m.SummationEvent, now: float) -> None:
+        """Updates are sent in the clear, so there are no such events."""
 
     def rejected(self, task: TaskId, why: str) -> None:
         self.failed(task, why)
@@ -240,7 +245,7 @@ class BufferTraining:
         for text in brought.tasks:
             task = _parsed(text)
             if task is not None and (self._arrivals.counted(task) or self._evaluations.asks(task)):
-                continue  # a result goes when its version is known to be committed; an evaluation goes on
+                continue  # The learner keeps a counted result until its commit, and continues an evaluation.
             if task is None or not self._may_count(task, learner):
                 reason = "its task is no longer needed" if task is None else self.why_late(task)
                 self._emit(m.Discard(learner, text, reason))

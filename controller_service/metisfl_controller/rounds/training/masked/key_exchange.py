@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Mapping, Set
 
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.values.tasks import TaskId
 
 STEP_SECONDS = 30.0
@@ -49,26 +50,26 @@ class KeyExchange:
         self._step_at = now
         self._keys: dict[TaskId, Announcement] = {}
         self._announced: set[bytes] = set()
-        """Every public key that was taken."""
+        """Every public key that was accepted."""
         self._positions: dict[TaskId, int] = {}
         self._shares: dict[int, Mapping[int, bytes]] = {}
         """Encrypted, by sender and recipient."""
 
-    def take(self, message: m.Exchanged) -> None:
+    def handle(self, message: masks.KeysAnnounced | masks.SecretsShared) -> None:
         """Repeated and late messages are ignored, and so are keys that are not new: no roster may have one twice."""
         match message:
-            case m.KeysAnnounced(task, keys) if self.roster is None:
+            case masks.KeysAnnounced(task, keys) if self.roster is None:
                 new = {keys.encryption_key, keys.mask_key} - self._announced
                 if len(new) == 2:
                     self._announced |= new
                     self._keys[task] = keys
-            case m.SecretsShared(task, shares) if self.shared is None and task in self._positions:
+            case masks.SecretsShared(task, shares) if self.shared is None and task in self._positions:
                 self._shares.setdefault(self._positions[task], shares)
             case _:
                 pass
 
     def withdraw(self, task: TaskId) -> None:
-        """Its learner was restarted before the roster was fixed, and will announce new keys."""
+        """Forget the keys of a learner that was restarted before the roster was fixed. It will announce new ones."""
         if keys := self._keys.pop(task, None):
             self._announced -= {keys.encryption_key, keys.mask_key}
 
@@ -91,12 +92,12 @@ class KeyExchange:
         if position is None:
             return
         if self.shared is None:
-            self._tell_roster(task)
+            self._send_roster(task)
         elif position in self.shared:
             self._pass_shares(task)
 
     def takes_part(self, task: TaskId) -> bool:
-        """Whether its learner can mask its update, or may be able to later."""
+        """Whether the task's learner can mask its update, or may be able to later."""
         if self.roster is None:
             return True
         position = self._positions.get(task)
@@ -116,7 +117,7 @@ class KeyExchange:
         self.roster = Roster(self._session, tuple(self._keys[task] for task in self.tasks), self._min_contributors)
         self.largest_examples = self._largest_of(self.tasks)
         for task in self.tasks:
-            self._tell_roster(task)
+            self._send_roster(task)
 
     def _end(self, ready: Set[TaskId]) -> None:
         assert self.roster is not None
@@ -127,14 +128,16 @@ class KeyExchange:
             for task in ready:
                 self._pass_shares(task)
 
-    def _tell_roster(self, task: TaskId) -> None:
+    def _send_roster(self, task: TaskId) -> None:
         assert self.roster is not None
-        self._emit(m.TellRoster(task, self.roster, self._positions[task], self.largest_examples))
+        self._emit(masks.SendRoster(task, self.roster, self._positions[task], self.largest_examples))
 
     def _pass_shares(self, task: TaskId) -> None:
         assert self.shared is not None
         position = self._positions[task]
         messages = {sender: self._shares[sender] for sender in self.shared if sender != position}
         self._emit(
-            m.PassShares(task, {sender: shares[position] for sender, shares in messages.items() if position in shares})
+            masks.PassShares(
+                task, {sender: shares[position] for sender, shares in messages.items() if position in shares}
+            )
         )

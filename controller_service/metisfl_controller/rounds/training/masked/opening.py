@@ -1,6 +1,6 @@
 """Opens a masked sum: asks its contributors for the shares that remove the masks.
 
-The sum is on disk by then, so a controller that starts again goes on here. Learners answer for one set of contributors
+The sum is on disk by then, so a restarted controller continues here. Learners answer for one set of contributors
 only: if too few do, the round begins again with the same contributors.
 
 Learners with identity keys first confirm the contributors to each other.
@@ -14,6 +14,7 @@ from dataclasses import replace
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.tasks import TaskId
 
@@ -28,7 +29,7 @@ class Opening:
     """One masked sum. Times are on the clock of the machine's `now`."""
 
     def __init__(
-        self, masked: m.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], now: float
+        self, masked: masks.MaskedSum, ready: Mapping[str, object], emit: Callable[[m.Command], None], now: float
     ) -> None:
         """`ready`: the connected learners, which the caller keeps up to date."""
         self.masked = masked
@@ -38,31 +39,31 @@ class Opening:
         self._positions = {masked.tasks[position].learner: position for position in self._contributors}
         self._deadline = now + ANSWER_SECONDS
         self._enough_at: float | None = None
-        self._owing = set(self._positions)
+        self._awaited = set(self._positions)
         """Learners that have not answered."""
         self._unable: set[str] = set()
-        """Learners that will not answer, as those that were restarted."""
+        """Learners that cannot answer, for example because they lost their keys in a restart."""
         self._has_confirmations = not masked.roster.has_identities
         """Contributors can be asked for shares."""
         self._confirmations: dict[int, bytes] = {}
         self._unmasking: Unmasking | None = None
-        self.why_not = ""
-        """Set if the masks cannot be removed."""
+        self.failure = ""
+        """Why the masks cannot be removed; empty while they may be."""
         try:
             self._unmasking = Unmasking(masked.roster, masked.shared, self._contributors)
         except SecureAggregationError as error:
-            self.why_not = str(error)
+            self.failure = str(error)
             return
         for learner in self._positions:
             self.appeared(learner)
 
     def appeared(self, learner: str) -> bool:
         """A learner is ready. Returns whether it was asked for something."""
-        asked = learner in self._owing and learner in self._ready
+        asked = learner in self._awaited and learner in self._ready
         if asked:
             task = self.masked.tasks[self._positions[learner]]
             confirmations = self._confirmations if self._has_confirmations else {}
-            self._emit(m.AskForShares(task, self._contributors, confirmations))
+            self._emit(masks.AskForShares(task, self._contributors, confirmations))
         return asked
 
     def confirmed(self, task: TaskId, signature: bytes) -> None:
@@ -76,31 +77,32 @@ class Opening:
             self._unmasking.add(self._positions[task.learner], shares)
         except SecureAggregationError:
             return  # as if it had not answered
-        self._owing.discard(task.learner)
+        self._awaited.discard(task.learner)
 
     def failed(self, task: TaskId) -> None:
-        """Its learner will not answer."""
-        if task.learner in self._owing and task in self.masked.commit.tasks:
-            self._owing.remove(task.learner)
+        """Stop waiting for the shares of a contributor that has reported a failure of this task."""
+        if task.learner in self._awaited and task in self.masked.commit.tasks:
+            self._awaited.remove(task.learner)
             self._unable.add(task.learner)
 
     def next_step(self, now: float) -> m.CommitRound | None:
-        """What to commit when there are enough answers; None if it has to wait, or if `why_not` is set."""
+        """What to commit when there are enough answers; None if it has to wait, or if `failure` is set."""
         if self._unmasking is None:
             return None
         if not self._has_confirmations:
             self._pass_confirmations(now)
         elif self._unmasking.complete:
-            settled = self._is_settled(self._owing, now)
-            return replace(self.masked.commit, opening=m.SumOpening(self.masked, self._unmasking)) if settled else None
-        if now >= self._deadline or not self._owing:
-            missing = ", ".join(by_number(self._owing | self._unable))
-            self.why_not = f"too few of its {len(self._contributors)} contributors answered; missing: {missing}"
+            if not self._is_settled(self._awaited, now):
+                return None
+            return replace(self.masked.commit, before_finish=masks.RemoveMasks(self.masked, self._unmasking))
+        if now >= self._deadline or not self._awaited:
+            missing = ", ".join(by_number(self._awaited | self._unable))
+            self.failure = f"too few of its {len(self._contributors)} contributors answered; missing: {missing}"
         return None
 
     def _pass_confirmations(self, now: float) -> None:
-        """Ask for shares, once enough contributors have confirmed who they are."""
-        missing = {learner for learner in self._owing if self._positions[learner] not in self._confirmations}
+        """Ask for shares, once enough contributors have signed the list of contributors."""
+        missing = {learner for learner in self._awaited if self._positions[learner] not in self._confirmations}
         enough = len(self._confirmations) >= self.masked.roster.graph.threshold
         if enough and self._is_settled(missing, now):
             self._has_confirmations, self._enough_at = True, None
@@ -108,6 +110,6 @@ class Opening:
                 self.appeared(learner)
 
     def _is_settled(self, missing: Set[str], now: float) -> bool:
-        """There is enough from the others: whether to go on without those who are missing."""
+        """Whether to stop waiting for the `missing` learners. Only called once enough others have answered."""
         self._enough_at = now if self._enough_at is None else self._enough_at
         return not missing & self._ready.keys() or now >= self._enough_at + SPARE_SECONDS

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Set
 
+from metisfl.api.reasons import RunReason
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import BeginAgain, Close, GiveUp, Step
+from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
+from metisfl_controller.rounds.training.masked.opening import Opening
 from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
@@ -26,13 +29,16 @@ _GROWTH = 2
 
 
 class MaskedTraining(RoundTraining):
-    """See `RoundTraining`. A round closes with a masked sum, which `opening` opens."""
+    """See `RoundTraining`. A round closes in two steps: its masked sum is stored, and then opened (`opening`)."""
 
     def __init__(
         self, plan: Plan, protocol: RoundProtocol, learners: Learners, emit: Callable[[m.Command], None]
     ) -> None:
         super().__init__(plan, protocol, learners, emit)
         self._exchange: KeyExchange | None = None
+        self._opening: Opening | None = None
+        self._opened: m.CommitRound | None = None
+        """Set when the opening has enough shares, until the round is committed."""
         self._reports: dict[TaskId, TrainingReport] = {}
         self._without_keys: set[str] = set()
         """Learners that missed the exchange, or were restarted after it: they cannot deliver in this attempt."""
@@ -45,13 +51,13 @@ class MaskedTraining(RoundTraining):
         self._given_up: OpenRound | None = None
         """The last attempt, if this controller made it."""
         self._required: frozenset[str] = frozenset()
-        """The contributors of an earlier sum of this round, if there was one. See `repeat`."""
+        """The contributors of an earlier sum of this round, if there was one. See `_repeat`."""
         self._weighed_again: frozenset[str] = frozenset()
         """The participants of a round that is about to start again only to correct their weights."""
 
     # ---- a round's course
 
-    def repeat(self, unopened: m.CommitRound) -> None:
+    def _repeat(self, unopened: m.CommitRound) -> None:
         """This sum could not be opened. The round has to start again, with exactly the same contributors.
 
         Their shares may arrive late, or may have reached an earlier controller, so the sum can still become known.
@@ -100,13 +106,15 @@ class MaskedTraining(RoundTraining):
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        if self._opening is not None:
+            return self._next_opening_step(self._opening, now)
         assert self._open is not None
         assert self._exchange is not None
         if self._exchange.shared is None:
             self._advance_exchange(self._open, self._exchange, now)
         if self._exchange.failed and self._open.having(Standing.FAILED):
             return self._exchange_refused(self._open)
-        if self._exchange.failed or self._needs_who_has_no_keys(self._open):
+        if self._exchange.failed or self._needs_learners_without_keys(self._open):
             return self._exchange_again(self._open)
         step = super().next_step(now, last=last)
         if isinstance(step, GiveUp) and self._required:
@@ -131,7 +139,7 @@ class MaskedTraining(RoundTraining):
         """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
         if open_round.attempt >= self._plan.max_attempts:
             return GiveUp(
-                "QuorumNotReached",
+                RunReason.QUORUM_NOT_REACHED,
                 f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
                 f"({open_round.failures})",
             )
@@ -144,12 +152,14 @@ class MaskedTraining(RoundTraining):
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
         elif now >= open_round.deadline_at:
-            return GiveUp("SecureAggregationFailed", f"{why}, and no time is left to weigh their updates again")
+            return GiveUp(
+                RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
+            )
         self._emit(m.LogWarning(f"{why}, so updates are weighed and sent again; set train_examples to avoid that"))
         self._weighed_again = frozenset(open_round.participants)
         return self._exchange_again(open_round)
 
-    def _needs_who_has_no_keys(self, open_round: OpenRound) -> bool:
+    def _needs_learners_without_keys(self, open_round: OpenRound) -> bool:
         """Whether a quorum is out of reach without the learners that have no keys."""
         if not self._without_keys:
             return False
@@ -174,23 +184,74 @@ class MaskedTraining(RoundTraining):
         self._give_up(open_round.attempt)
         return BeginAgain()
 
-    def _closing(self, closed: OpenRound) -> m.Command:
+    # ---- closing a round
+
+    @property
+    def closing(self) -> bool:
+        return self._opening is not None
+
+    def commit(self) -> None:
+        if self._opened is None:
+            super().commit()
+        else:
+            self._emit(self._opened)
+            self._opening = self._opened = None
+
+    def abandon(self, reason: str) -> None:
+        super().abandon(reason)
+        self._opening = None
+
+    def _next_opening_step(self, opening: Opening, now: float) -> Step | None:
+        self._opened = opening.next_step(now)
+        if self._opened is not None:
+            return Close()
+        if not opening.failure:
+            return None
+        commit, self._opening = opening.masked.commit, None
+        message = f"round {commit.number}: the sum of the masked updates could not be opened: {opening.failure}"
+        if commit.attempts >= self._plan.max_attempts:
+            return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, message)
+        self._emit(m.LogWarning(f"{message}; the round begins again with the same contributors"))
+        self._repeat(commit)
+        return BeginAgain()
+
+    def _closing_command(self, closed: OpenRound) -> m.Command:
         exchange, commit = self._exchange, self._commit_round(closed)
         assert exchange is not None
         assert exchange.roster is not None
         assert exchange.shared is not None
         reports = {task: self._reports[task] for task in commit.tasks}
-        return m.StoreSum(
-            m.MaskedSum(commit, exchange.roster, exchange.tasks, exchange.shared, reports, exchange.largest_examples)
+        return masks.StoreSum(
+            masks.MaskedSum(
+                commit, exchange.roster, exchange.tasks, exchange.shared, reports, exchange.largest_examples
+            )
         )
 
     # ---- what learners do
 
-    def exchanged(self, message: m.Exchanged) -> None:
-        if self._exchange is not None and self.expects(message.task):
-            self._exchange.take(message)
+    def handle(self, event: m.SummationEvent, now: float) -> None:
+        match event:
+            case masks.KeysAnnounced(task) | masks.SecretsShared(task) if self._exchange and self.expects(task):
+                self._exchange.handle(event)
+            case masks.SumStored(masked):
+                self._opening = Opening(masked, self._learners.ready, self._emit, now)
+            case masks.SumDiscarded(commit):
+                self._repeat(commit)
+            case masks.ContributorsConfirmed(task, signature) if self._opening:
+                self._opening.confirmed(task, signature)
+            case masks.SharesOpened(task, shares) if self._opening:
+                self._opening.answered(task, shares)
+            case _:
+                pass  # A reply to a step that is over.
+
+    def failed(self, task: TaskId, why: str) -> None:
+        super().failed(task, why)
+        if self._opening is not None:
+            self._opening.failed(task)
 
     def appeared(self, learner: str, now: float) -> bool:
+        if self._opening is not None:
+            return self._opening.appeared(learner)
         participant = self._open.participants.get(learner) if self._open else None
         if self._open is None or self._exchange is None or participant is None:
             return False

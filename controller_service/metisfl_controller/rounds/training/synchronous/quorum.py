@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds.bookkeeping.learners import by_number
 from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
 from metisfl_controller.rounds.plan import Plan
@@ -61,7 +62,7 @@ class Synchronous:
         newcomers = ready - open_round.participants.keys()
         if open_round.never_worked and not newcomers:
             return GiveUp(
-                "LearnersFailed", f"every learner failed before any update had arrived: {open_round.failures}"
+                RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {open_round.failures}"
             )
         last = open_round.attempt >= self.plan.max_attempts
         failed = frozenset() if last else frozenset(open_round.having(Standing.FAILED))
@@ -69,7 +70,7 @@ class Synchronous:
         if not last and (newcomers or failed & ready or (late and not no_more_updates)):
             return self._ask_again(open_round, newcomers, ready, now)
         if late or no_more_updates:
-            return GiveUp("QuorumNotReached", self._quorum_message(open_round))
+            return GiveUp(RunReason.QUORUM_NOT_REACHED, self._quorum_message(open_round))
         return None
 
     def _ask_again(self, open_round: OpenRound, newcomers: Set[str], ready: Set[str], now: float) -> AskAgain:

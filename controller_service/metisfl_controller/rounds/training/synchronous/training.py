@@ -62,6 +62,10 @@ class RoundTraining:
     def _open(self) -> OpenRound | None:
         return None if self._closed else self.round
 
+    @property
+    def closing(self) -> bool:
+        return False
+
     def expects(self, task: TaskId) -> bool:
         return self._open is not None and self._open.expects(task)
 
@@ -117,7 +121,7 @@ class RoundTraining:
     def commit(self) -> None:
         assert self.round is not None
         self._closed = True
-        self._emit(self._closing(self.round))
+        self._emit(self._closing_command(self.round))
         if self._plan.late_updates:
             # A result that misses a second round is dropped.
             self._late = {
@@ -133,7 +137,7 @@ class RoundTraining:
         """Participants that are working on their task, or were when they were lost."""
         return [*closed.having(Standing.PENDING, Standing.LOST)]
 
-    def _closing(self, closed: OpenRound) -> m.Command:
+    def _closing_command(self, closed: OpenRound) -> m.Command:
         """The command for the updates of a closed round."""
         return self._commit_round(closed)
 
@@ -178,14 +182,14 @@ class RoundTraining:
     def lost(self, learner: str) -> None:
         self._stands(learner, Standing.LOST)
 
-    def drop_displaced(self, has_place: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool]) -> None:
         if self._open is None:
             return
         for learner in self._open.having(Standing.LOST, Standing.RELEASED):
             released = self._open.participants[learner].standing is Standing.RELEASED
-            if not released and not has_place(learner):
+            if not released and not is_member(learner):
                 self._open.release(learner)
-            elif released and has_place(learner):
+            elif released and is_member(learner):
                 self._open.restore(learner)
                 if learner in self._learners.ready:
                     self._assign(self._open, learner)
@@ -199,10 +203,10 @@ class RoundTraining:
 
     def _weigh(self, report: TrainingReport) -> float:
         # The model of an only learner becomes the next version as it is. Any other weight would round float64 values.
-        return 1.0 if self._plan.has_one_place else self._plan.weigh(report)
+        return 1.0 if self._plan.has_one_learner else self._plan.weigh(report)
 
-    def exchanged(self, message: m.Exchanged) -> None:
-        """Updates are not masked, so there are no keys."""
+    def handle(self, event: m.SummationEvent, now: float) -> None:
+        """Updates are sent in the clear, so there are no such events."""
 
     def rejected(self, task: TaskId, why: str) -> None:
         self._stands(task.learner, Standing.EXCLUDED, why)

@@ -356,7 +356,7 @@ def test_a_restarted_controller_gives_other_seeds_than_those_of_the_results_that
 
 
 def test_of_two_processes_of_one_learner_the_same_work_counts_once(script: Callable[..., Any]) -> None:
-    """One is cut off with its result while another takes its place; the controller that knew of the first is gone."""
+    """One is cut off with its result while another replaces it; the controller that knew of the first is gone."""
     f = script(learners=1, max_rounds=10, **buffering(size=4))
     f.started("a-0")
     first = f.tasks["a-0"]

@@ -2,63 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import assert_never
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.spec.privacy import MAX_LEARNERS
 from metisfl.wire.announcements import from_message, to_message
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.values.tasks import TaskId
-from metisfl_controller.state.registry import Learner
 
 MAX_SHARE_BYTES = 256
 """An encrypted pair of shares has 160 bytes."""
 
 
 @dataclass(eq=False)
-class Masking:
-    """`send`: sends a task to a learner. `handle`: receives the learners' replies as events."""
+class StepEncoder:
+    """Creates the task messages for the steps."""
 
-    send: Callable[[str, pb.Task], None]
-    handle: Callable[[m.Event], None]
     _roster: Roster | None = None
     _members: pb.Roster | None = None
     """The same for all learners, except for their position. With a thousand learners, creating it takes a
     millisecond."""
 
-    def tell(self, command: m.TellRoster | m.PassShares | m.AskForShares) -> None:
+    def encode(self, command: masks.LearnerStep) -> pb.Task:
         match command:
-            case m.TellRoster():
+            case masks.SendRoster():
                 step = pb.MaskingStep(roster=self._roster_message(command))
-            case m.PassShares(_, shares):
+            case masks.PassShares(_, shares):
                 step = pb.MaskingStep(shares=_shares(shares))
-            case m.AskForShares(_, contributors, confirmations):
+            case masks.AskForShares(_, contributors, confirmations):
                 signed = _shares(confirmations).shares
                 named = pb.Contributors(positions=sorted(contributors), confirmations=signed)
                 step = pb.MaskingStep(contributors=named)
-        task = command.task
-        self.send(task.learner, pb.Task(task_id=str(task), kind=pb.TASK_KIND_MASKING, masking=step))
-
-    def take(self, learner: Learner, reply: pb.MaskingReply) -> None:
-        """Raises ValueError for invalid replies."""
-        task = TaskId.parse(reply.task_id)
-        if task.learner != learner.id:
-            raise ValueError(f"the task belongs to {task.learner}")
-        match reply.WhichOneof("reply"):
-            case "keys":
-                self.handle(m.KeysAnnounced(task, from_message(reply.keys)))
-            case "shares":
-                self.handle(m.SecretsShared(task, _contents(reply.shares)))
-            case "opened":
-                self.handle(m.SharesOpened(task, _contents(reply.opened)))
-            case "confirmed":
-                self.handle(m.ContributorsConfirmed(task, reply.confirmed))
             case _:
-                raise ValueError("the reply is empty")
+                assert_never(command)
+        return pb.Task(task_id=str(command.task), kind=pb.TASK_KIND_MASKING, masking=step)
 
-    def _roster_message(self, command: m.TellRoster) -> pb.Roster:
+    def _roster_message(self, command: masks.SendRoster) -> pb.Roster:
         roster = command.roster
         if self._members is None or self._roster is not roster:
             self._roster = roster
@@ -71,6 +54,24 @@ class Masking:
         message = pb.Roster(position=command.position)
         message.MergeFrom(self._members)
         return message
+
+
+def event_of(learner: str, reply: pb.MaskingReply) -> m.SummationEvent:
+    """The event for a learner's reply. Raises ValueError if the reply is invalid."""
+    task = TaskId.parse(reply.task_id)
+    if task.learner != learner:
+        raise ValueError(f"the task belongs to {task.learner}")
+    match reply.WhichOneof("reply"):
+        case "keys":
+            return masks.KeysAnnounced(task, from_message(reply.keys))
+        case "shares":
+            return masks.SecretsShared(task, _contents(reply.shares))
+        case "opened":
+            return masks.SharesOpened(task, _contents(reply.opened))
+        case "confirmed":
+            return masks.ContributorsConfirmed(task, reply.confirmed)
+        case _:
+            raise ValueError("the reply is empty")
 
 
 def _shares(contents: Mapping[int, bytes]) -> pb.Shares:

@@ -1,4 +1,4 @@
-"""Learners that lose their place in the middle of a round, and get it again, on fake time. Lines are Script's."""
+"""Learners that are removed from the federation during a round, and added again, on fake time. Lines are Script's."""
 
 from __future__ import annotations
 
@@ -88,10 +88,10 @@ def test_an_upload_that_was_under_way_counts_with_the_place_only(script: Scripts
 def test_down_and_up_again_in_one_round_needs_as_many_as_before(script: Scripts, over_select: int) -> None:
     f = script(learners=3, over_select=over_select)
     f.started("a-0", "a-1", "a-2")
-    f.changes(places={"a": 1})
+    f.changes(group_sizes={"a": 1})
     f.lost("a-1", "a-2")
     assert f.machine.round.quorum == 1
-    assert f.changes(places={"a": 3}) == []
+    assert f.changes(group_sizes={"a": 3}) == []
     assert f.machine.round.quorum == 3 - over_select
     assert f.ready("a-2") == ["a-2 trains and evaluates 0"]
     assert not any("commit" in line for line in f.uploads("a-0"))
@@ -101,9 +101,9 @@ def test_down_and_up_again_in_one_round_needs_as_many_as_before(script: Scripts,
 def test_who_was_scaled_up_again_and_has_not_come_is_lost_as_others_are(script: Scripts) -> None:
     f = script(learners=2, quorum_percent=50)
     f.started("a-0", "a-1")
-    f.changes(places={"a": 1})
+    f.changes(group_sizes={"a": 1})
     f.lost("a-1")
-    f.changes(places={"a": 2})
+    f.changes(group_sizes={"a": 2})
     assert f.uploads("a-0")[-1] == "commit 1 of a-0, lost a-1"
 
 

@@ -1,0 +1,31 @@
+"""The interface between the conductor and the schemes that protect updates."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_controller.aggregation.rule import Rule, RuleContext
+from metisfl_controller.rounds import messages as m
+
+
+class Summation(Protocol):
+    """Does the I/O for a scheme. The scheme's decisions are made by its training, in `rounds.training`."""
+
+    def rule_of(self, context: RuleContext) -> Rule:
+        """Create the rule that adds the uploads. Called once, in the engine's thread."""
+
+    async def resume(self, progress: m.SummationEvent) -> None:
+        """Load the uncommitted sum of an earlier controller (`Resumed.summation`). Raises StateError."""
+
+    async def begin(self) -> None:
+        """A round begins, or begins again."""
+
+    def execute(self, command: m.SummationCommand) -> None:
+        """Execute a command of the scheme's training. Its result is reported as an event."""
+
+    def receive(self, learner: str, reply: pb.MaskingReply) -> None:
+        """Report a learner's reply to a step of the scheme as an event. Raises ValueError if it is invalid."""
+
+    async def before_finish(self, commit: m.CommitRound) -> m.SummationFailed | m.AggregationFailed | None:
+        """Make the sum usable for the rule. Returns the failure, if there is one."""

@@ -1,0 +1,107 @@
+"""Sums masked updates: relays the learners' key exchange, stores the masked sum, and removes its masks."""
+
+from __future__ import annotations
+
+import asyncio
+
+from metisfl.api.reasons import RunReason
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.weights import relative_weight
+from metisfl_controller.aggregation.masked import Contribution, MaskedMean
+from metisfl_controller.aggregation.registry import masked_rule_of
+from metisfl_controller.aggregation.rule import Rule, RuleContext
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.summation.masking_steps import StepEncoder, event_of
+from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.training.masked import messages as masks
+from metisfl_controller.state.committed import CommittedState
+
+
+async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.SumDiscarded | None:
+    """What an earlier controller did last with the masked sum of an uncommitted round. Raises StateError."""
+    masked = await committed.in_store(committed.store.masked_sum)
+    if masked is None:
+        return None
+    readable = await committed.in_store(committed.store.can_read_masked_sum)
+    return masks.SumStored(masked) if readable else masks.SumDiscarded(masked.commit)
+
+
+class MaskedSummation:
+    """Implements `Summation` for `MaskedTraining`."""
+
+    _rule: MaskedMean
+    """Set by `rule_of`, before the first round."""
+
+    def __init__(
+        self, clipping_range: float, versions: Versions, connections: Connections, background: Background
+    ) -> None:
+        self._clipping_range = clipping_range
+        self._versions = versions
+        self._engine = versions.engine
+        self._committed = versions.committed
+        self._connections = connections
+        self._background = background
+        self._steps = StepEncoder()
+
+    def rule_of(self, context: RuleContext) -> Rule:
+        self._rule = masked_rule_of(context, self._clipping_range, self._engine.threads)
+        return self._rule
+
+    async def resume(self, progress: m.SummationEvent) -> None:
+        if not isinstance(progress, masks.SumStored):
+            return
+        committed = self._committed
+        content = await committed.in_store(lambda: committed.store.read_masked_sum(committed.allocate))
+        await self._engine.begin(self._rule, await self._versions.serving.base())
+        await self._engine.run(lambda: self._rule.take_sum(content))
+        self._versions.accepted.update(progress.masked.reports)
+
+    async def begin(self) -> None:
+        # Updates that an abandoned attempt had accepted are not in any version.
+        self._versions.accepted.clear()
+        await self._committed.in_store(self._committed.store.discard_masked_sum)
+
+    def execute(self, command: m.SummationCommand) -> None:
+        if isinstance(command, masks.LearnerStep):
+            self._connections.send(command.task.learner, self._steps.encode(command))
+        elif isinstance(command, masks.StoreSum):
+            self._background.start(self._store(command.masked))
+        else:
+            raise TypeError(f"{type(command).__name__} is not a command for masked updates")
+
+    def receive(self, learner: str, reply: pb.MaskingReply) -> None:
+        self._connections.handle(event_of(learner, reply))
+
+    async def before_finish(self, commit: m.CommitRound) -> m.SummationFailed | m.AggregationFailed | None:
+        assert isinstance(commit.before_finish, masks.RemoveMasks)
+        try:
+            await self._remove_masks(commit.before_finish)
+        except SecureAggregationError as error:
+            # The round is not repeated. By analysing the answers further than `Unmasking` does, the controller might
+            # still remove the masks, and could then compare the sum with another one that lacks one learner.
+            message = f"the sum of the masked updates could not be opened: {error}"
+            return m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, message)
+        except ValueError as error:
+            return m.AggregationFailed(f"round {commit.number}: {error}")
+        return None
+
+    async def _store(self, masked: masks.MaskedSum) -> None:
+        content = await self._versions.after_all_folds(self._rule.masked_sum)
+        await self._committed.in_store(lambda: self._committed.store.write_masked_sum(masked, content))
+        self._connections.handle(masks.SumStored(masked))
+
+    async def _remove_masks(self, command: masks.RemoveMasks) -> None:
+        """Raises SecureAggregationError."""
+        masked = command.masked
+        remaining = await asyncio.to_thread(command.unmasking.masks)
+        for position in sorted(command.unmasking.wrong):
+            learner = masked.tasks[position].learner
+            self._versions.log.warning("a wrong share was left out; check this learner", extra={"learner": learner})
+        contributions = [
+            Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
+            for report in masked.reports.values()
+        ]
+        await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions))

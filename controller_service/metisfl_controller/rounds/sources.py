@@ -1,0 +1,124 @@
+"""Decides when a round is due: a federation runs its own rounds, and a group runs those that its parent requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Protocol
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.requests import Request
+
+
+class Due(Enum):
+    """What the state machine has to do between two rounds."""
+
+    NOTHING = auto()
+    ROUND = auto()
+    EVALUATION = auto()
+    """Evaluate the newest version without training from it."""
+
+    COMMIT = auto()
+    """Wait until the model that the source has supplied is committed."""
+
+    TIMEOUT = auto()
+    """Fail the round: its deadline passed before it could begin."""
+
+
+class RoundSource(Protocol):
+    """Times are on the clock of the machine's `now`."""
+
+    @property
+    def why_idle(self) -> str:
+        """What the source is waiting for; empty if it has work."""
+
+    def accept(self, request: Request) -> bool:
+        """A round is requested. Returns whether it replaces the current work."""
+
+    def next(self, version: int, now: float) -> Due:
+        """What is due with this version, the newest."""
+
+    def plan(self, plan: Plan, now: float) -> Plan:
+        """The federation's plan, with the settings for the work that is due."""
+
+    def ended(self) -> bool:
+        """An evaluation without training has ended. Returns whether the federation continues."""
+
+    def failed(self, message: str) -> bool:
+        """A round has created no version. Returns whether the federation continues."""
+
+
+class OwnRounds:
+    """Each round follows the previous one. A failed round or the final evaluation ends the federation."""
+
+    why_idle = ""
+
+    def accept(self, request: Request) -> bool:
+        return False
+
+    def next(self, version: int, now: float) -> Due:
+        return Due.ROUND
+
+    def plan(self, plan: Plan, now: float) -> Plan:
+        return plan
+
+    def ended(self) -> bool:
+        return False
+
+    def failed(self, message: str) -> bool:
+        return False
+
+
+@dataclass
+class RequestedRounds:
+    """The model of each request is committed as a version, and then trained for one round or only evaluated. A failure
+    ends only the request, because the parent decides whether to repeat it."""
+
+    emit: Callable[[m.Command], None]
+    request: Request | None
+    """The request in progress."""
+
+    @property
+    def why_idle(self) -> str:
+        return "" if self.request else "waiting for the next model from the aggregator's parent"
+
+    def accept(self, request: Request) -> bool:
+        self.request = request
+        return True
+
+    def next(self, version: int, now: float) -> Due:
+        if self.request is None:
+            return Due.NOTHING
+        if self.request.base_version is None:
+            self.request = replace(self.request, base_version=version + 1)
+            self.emit(m.TakeModel(self.request))
+            return Due.COMMIT
+        if self.request.base_version < version:
+            self._end_request()
+            return Due.NOTHING
+        if now >= self.request.deadline_at:
+            return Due.TIMEOUT
+        return Due.ROUND if self.request.train else Due.EVALUATION
+
+    def plan(self, plan: Plan, now: float) -> Plan:
+        return self.request.plan(plan, now) if self.request else plan
+
+    def ended(self) -> bool:
+        return self._end_request()
+
+    def failed(self, message: str) -> bool:
+        return self._end_request(message)
+
+    def _end_request(self, failure: str = "") -> bool:
+        """Returns False if there is no request, as when the initial model cannot be committed."""
+        request, self.request = self.request, None
+        if request is not None:
+            self.emit(m.RequestEnded(request, failure))
+        return request is not None
+
+
+def source_of(plan: Plan, emit: Callable[[m.Command], None], resumed: Request | None) -> RoundSource:
+    """`resumed`: the last request that an earlier controller received."""
+    return RequestedRounds(emit, resumed) if plan.on_request else OwnRounds()
