@@ -1,6 +1,6 @@
 """What the controller, the learners and the operator share: the Federation object, the wire, the command line.
 
-`metisfl.run` runs a federation from Python.
+`metisfl.run` runs a federation from Python, and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from metisfl.local.python_api import RunError, RunResult, run
+    from metisfl.wire.model_files import read_model
 
-__all__ = ["RunError", "RunResult", "__version__", "run"]
+__all__ = ["RunError", "RunResult", "__version__", "read_model", "run"]
 
 __version__ = "0.1.0"
 
@@ -29,4 +30,8 @@ def __getattr__(name: str) -> Any:
         from metisfl.local import python_api
 
         return getattr(python_api, name)
+    if name == "read_model":
+        from metisfl.wire import model_files
+
+        return model_files.read_model
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -281,6 +281,11 @@ class Learner(ABC):
     """Additional names of tensors, as in models with tied weights: from the additional name to the first one. These
     tensors are only sent once, if the releases of all learners support that. `train` and `evaluate` get both names."""
 
+    input_names: Mapping[str, Any] = MappingProxyType({})
+    """What the positions of the model's inputs and outputs mean: lists of names in the model's order, such as
+    {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
+    learner whose list differs from the federation's. It gets columns and classes as text, and other lists hashed."""
+
     def __init__(self, context: LearnerContext) -> None:
         self.context = context
 

@@ -17,6 +17,10 @@ MAX_TENSOR_NAME = 512
 MAX_DIMENSIONS = 32
 MAX_MODEL_BYTES = 1 << 40
 
+MAX_NAME_LISTS = 256
+MAX_NAME_LIST_BYTES = 256 << 10
+"""Longer lists of columns or classes are compared by their digests only."""
+
 MAX_METRICS = 64
 MAX_METRIC_NAME = 63
 METRIC_NAME = r"[A-Za-z_][A-Za-z0-9_]*"

@@ -12,6 +12,7 @@ import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
+from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
 from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -43,6 +44,7 @@ class Description:
     train_examples: int
     test_examples: int
     unsent: UnsentTensors = ALL_SENT
+    input_names: InputNames = NO_NAMES
 
 
 def describe(learner: Learner, weights: Weights, evaluator: bool = False) -> Description:
@@ -59,6 +61,7 @@ def describe(learner: Learner, weights: Weights, evaluator: bool = False) -> Des
         train_examples=0 if evaluator else _size(learner, "train_examples", 1),
         test_examples=_size(learner, "test_examples", 1 if evaluator else 0),
         unsent=_unsent(learner, layout),
+        input_names=_input_names(learner),
     )
 
 
@@ -79,6 +82,13 @@ def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
     except LayoutError as error:
         raise LearnerError(f"{type(learner).__name__}: {error}") from error
     return unsent
+
+
+def _input_names(learner: Learner) -> InputNames:
+    try:
+        return InputNames.of(learner.input_names)
+    except LayoutError as error:
+        raise LearnerError(f"{type(learner).__name__}: {error}") from error
 
 
 def pack(layout: Layout, source: str, weights: Weights) -> Buffer:

@@ -11,17 +11,16 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-import ml_dtypes  # noqa: F401 - NumPy knows bfloat16 once this is imported
 import numpy as np
 from numpy.typing import NDArray
 from rich.console import Console
 from rich.table import Table
-from safetensors import safe_open
 
 from metisfl.api import WarningDocument
 from metisfl.display.formatting import number
 from metisfl.local.results.metrics import metrics_by_round
 from metisfl.local.results.record import RunRecord
+from metisfl.wire.model_files import Model, read_model
 
 
 class MetricsTable(dict[str, NDArray[Any]]):
@@ -94,15 +93,9 @@ class RunResult:
     """Problems on the way, each with `reason`, `learner`, `message` and the number of `rounds`."""
 
     @cached_property
-    def model(self) -> dict[str, NDArray[Any]]:
-        """The trained model: names of tensors to arrays."""
-        return load_model(self.model_file)
+    def model(self) -> Model:
+        """The trained model: names of tensors to arrays, in the model's order."""
+        return read_model(self.model_file)
 
     def __repr__(self) -> str:
         return self.summary
-
-
-def load_model(file: Path) -> dict[str, NDArray[Any]]:
-    """The tensors of a safetensors file. Raises OSError."""
-    with safe_open(file, framework="numpy") as tensors:
-        return {name: tensors.get_tensor(name) for name in tensors.keys()}  # noqa: SIM118 - it is no mapping

@@ -793,6 +793,7 @@ class Ready(_message.Message):
     HELD_TASKS_FIELD_NUMBER: _builtins.int
     RUNNING_TASK_FIELD_NUMBER: _builtins.int
     UNSENT_FIELD_NUMBER: _builtins.int
+    INPUT_NAMES_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
@@ -810,6 +811,10 @@ class Ready(_message.Message):
         CAPABILITY_PARTIAL_MODELS need them.
         """
 
+    @_builtins.property
+    def input_names(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.NameList]:
+        """A learner is refused if one of these differs from the federation's list of the same kind."""
+
     def __init__(
         self,
         *,
@@ -820,10 +825,11 @@ class Ready(_message.Message):
         held_tasks: _abc.Iterable[_builtins.str] | None = ...,
         running_task: _builtins.str = ...,
         unsent: _model_pb2.UnsentTensors | None = ...,
+        input_names: _abc.Iterable[_model_pb2.NameList] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "layout", b"layout", "lease_id", b"lease_id", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -229,6 +229,44 @@ class Tie(_message.Message):
 Global___Tie: _TypeAlias = Tie  # noqa: Y015
 
 @_typing.final
+class NameList(_message.Message):
+    """The names behind the positions of a model's inputs or outputs (metisfl.wire.input_names)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    DIGEST_FIELD_NUMBER: _builtins.int
+    SORTED_DIGEST_FIELD_NUMBER: _builtins.int
+    NAMES_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """"columns", "classes", "vocabulary", …"""
+    count: _builtins.int
+    digest: _builtins.str
+    """Hexadecimal SHA-256 of the names in their order, and of the sorted names."""
+    sorted_digest: _builtins.str
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Only for columns and classes, unless the list is too long."""
+
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        count: _builtins.int = ...,
+        digest: _builtins.str = ...,
+        sorted_digest: _builtins.str = ...,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "digest", b"digest", "kind", b"kind", "names", b"names", "sorted_digest", b"sorted_digest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NameList: _TypeAlias = NameList  # noqa: Y015
+
+@_typing.final
 class Section(_message.Message):
     """A named part of a transfer: "model" and, if control variates are used, "control" (metisfl.wire.control_variates). The
     chunks of sections are sent in this order.

@@ -16,7 +16,8 @@ from safetensors.numpy import save_file
 from safetensors.torch import save_file as save_torch
 
 from metisfl.api import MetricValue, RoundDocument
-from metisfl.local.results.result import MetricsTable, as_data_frame, load_model, metrics_table
+from metisfl.local.results.result import MetricsTable, as_data_frame, metrics_table
+from metisfl.wire.model_files import read_model
 
 
 def test_a_model_is_loaded_as_safetensors_saves_it(tmp_path: Path) -> None:
@@ -25,7 +26,7 @@ def test_a_model_is_loaded_as_safetensors_saves_it(tmp_path: Path) -> None:
     arrays = {name: random.integers(0, 2, (3, 5)).astype(name) for name in names}
     arrays |= {"scalar": np.array(2.5), "empty": np.zeros((0, 4), np.float32)}
     save_file(arrays, tmp_path / "model", metadata={"federation": "digits"})
-    loaded = load_model(tmp_path / "model")
+    loaded = read_model(tmp_path / "model")
     assert loaded.keys() == arrays.keys()
     for name, array in arrays.items():
         assert loaded[name].dtype == array.dtype
@@ -36,7 +37,7 @@ def test_a_model_is_loaded_as_safetensors_saves_it(tmp_path: Path) -> None:
 def test_a_model_of_bfloat16_is_loaded(tmp_path: Path) -> None:
     tensor = torch.randn(7, 3).to(torch.bfloat16)
     save_torch({"odd": torch.ones(1, dtype=torch.int8), "w": tensor}, tmp_path / "model")
-    loaded = load_model(tmp_path / "model")["w"]
+    loaded = read_model(tmp_path / "model")["w"]
     assert loaded.dtype == "bfloat16"
     np.testing.assert_array_equal(loaded.astype(np.float32), tensor.float().numpy())
 

@@ -1,0 +1,57 @@
+"""The metadata of published model files, and a reader that keeps it."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from numpy.typing import NDArray
+
+from metisfl.wire.input_names import NO_NAMES, InputNames
+from metisfl.wire.layout import Layout
+from metisfl.wire.tensor_files import mapped, read_header, widest_first
+
+_INPUT_NAMES = "metisfl.input_names"
+_ORDER = "metisfl.order"
+"""The names of the tensors in the model's order, if the file has another: it sorts them by the size of their dtype."""
+
+
+class Model(dict[str, NDArray[Any]]):
+    """A trained model: names of tensors to arrays, in the model's order."""
+
+    input_names: InputNames = NO_NAMES
+    """The columns, classes and vocabularies that it was trained with."""
+
+
+def read_model(path: str | os.PathLike[str]) -> Model:
+    """The model in a safetensors file. Raises OSError, and ValueError for another format or a truncated file."""
+    with Path(path).open("rb") as file:
+        try:
+            metadata, arrays = read_header(file).metadata or {}, mapped(file)
+        except (ValueError, TypeError) as error:
+            raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
+    order = json.loads(metadata.get(_ORDER, "[]"))
+    if set(order) != arrays.keys():
+        # Files of earlier releases state no order. Lists of arrays are named by their indices.
+        order = sorted(arrays, key=int) if all(name.isdecimal() for name in arrays) else list(arrays)
+    model = Model({name: arrays[name].copy() for name in order})
+    model.input_names = input_names_in(metadata)
+    return model
+
+
+def version_metadata(version: int, layout: Layout, input_names: InputNames) -> dict[str, str]:
+    """The metadata for the file of a version."""
+    metadata = {"metisfl.version": str(version), "metisfl.layout": layout.digest}
+    if tuple(widest_first(layout.tensors)) != layout.tensors:
+        metadata[_ORDER] = json.dumps([tensor.name for tensor in layout.tensors])
+    if input_names:
+        metadata[_INPUT_NAMES] = input_names.to_json()
+    return metadata
+
+
+def input_names_in(metadata: Mapping[str, str]) -> InputNames:
+    """The input names in a file's metadata. Raises LayoutError if they are invalid."""
+    return InputNames.from_json(metadata[_INPUT_NAMES]) if _INPUT_NAMES in metadata else NO_NAMES
