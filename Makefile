@@ -51,7 +51,7 @@ apiserver:
 	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster install || echo "so tests that need an API server will skip"
 
 test: $(READY) lint apiserver adapters ## Lint, unit, integration, chart, browser and cluster tests
-	$(BIN)/python -m pytest $(SIDE_BY_SIDE) -m "not slow" tests/unit tests/integration tests/faults tests/charts tests/browser
+	$(BIN)/python -m pytest $(SIDE_BY_SIDE) -m "not slow" tests/unit tests/integration tests/faults tests/combinations tests/charts tests/browser
 	$(BIN)/python -m pytest -m "not slow" tests/cluster
 
 test-full: $(READY) lint apiserver frameworks ## The same with the long tests

@@ -15,12 +15,13 @@ from typing import Any
 import httpx
 
 from metisfl.local.folder.certificates import CertificateFolder
+from metisfl_controller.__main__ import main as run_controller
 from tests.faults.disk import Disk
-from tests.faults.learner import JOURNAL, Journal
+from tests.faults.learner import JOURNAL, Journal, run_learner
 from tests.faults.network import Link
-from tests.faults.processes import Process
 from tests.faults.scenario import Scenario
 from tests.integration.controller.conftest import START_SECONDS, federation
+from tests.processes import Process
 
 UID = "6a3c2f5e-0000-4000-8000-000000000000"
 LEASE_SECONDS = 2
@@ -119,7 +120,7 @@ class RunningFederation:
             "METISFL_LEASE_SECONDS": str(self.lease_seconds),
             **({"METISFL_TLS_DIR": str(self.folder / "tls" / "controller")} if self.scenario.tls else {}),
         }
-        self.controller = self._start("metisfl_controller", environment, self.log)
+        self.controller = self._start(run_controller, environment, self.log)
         await self.until(endpoints.exists, "the controller listened", START_SECONDS)
         self._endpoints = json.loads(endpoints.read_text())
 
@@ -131,10 +132,10 @@ class RunningFederation:
             raise FederationError(f"the controller ended with {controller.exit_status} after SIGTERM")
 
     def start_learner(self, site: Site) -> None:
-        site.process = self._start("metisfl_learner", site.environment, self.folder / f"{site.name}.log")
+        site.process = self._start(run_learner, site.environment, self.folder / f"{site.name}.log")
 
-    def _start(self, module: str, environment: dict[str, str], log: Path) -> Process:
-        self._started.append(process := Process(module, environment, log))
+    def _start(self, main: Callable[[], int], environment: dict[str, str], log: Path) -> Process:
+        self._started.append(process := Process(main, environment, log))
         return process
 
     # ---- life

@@ -16,6 +16,7 @@ import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from metisfl_learner.__main__ import main
 from metisfl_learner.session import task_runner
 from metisfl_learner.session.task_tracker import Action, TaskTracker
 from metisfl_learner.tasks.execution import Result
@@ -113,6 +114,7 @@ class _JournalledTracker(TaskTracker):
         return super().received(task_id, receipt)
 
 
-def keep_journal() -> None:
-    """In this process, from now on."""
+def run_learner() -> int:
+    """`python -m metisfl_learner` with a journal."""
     task_runner.TaskTracker = _JournalledTracker
+    return main()

@@ -1,0 +1,140 @@
+"""The features that are combined, and the pairs of them that the product refuses.
+
+To add a factor, add an entry to FACTORS. If it changes models or metrics, add its formula to the oracle, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import combinations
+from typing import Any
+
+Level = tuple[str, str]
+"""A factor and one of its values."""
+Pair = frozenset[Level]
+Row = Mapping[str, str]
+"""A value for each factor."""
+
+MEANS = ("FedAvg", "FedStride", "FedNova", "FedRec", "Scaffold")
+ROBUST = ("Median", "TrimmedMean", "Krum", "MultiKrum", "Bulyan", "GeometricMedian", "CenteredClip")
+ASYNCHRONOUS = ("FedAsync", "FedBuff")
+
+
+def _field(path: str, *values: str) -> dict[str, dict[str, Any]]:
+    return {value: {path: value} for value in values}
+
+
+def _outside_of_spec(*values: str) -> dict[str, dict[str, Any]]:
+    """Values that the plan, the learner or the runner acts on."""
+    return {value: {} for value in values}
+
+
+# With the default tau, a step is about the sign of the mean update, whatever the weights of the learners are.
+_ADAPTIVE = {"learningRate": "2", "tau": "0.25"}
+
+FACTORS: dict[str, dict[str, dict[str, Any]]] = {
+    "protocol": {
+        **_field("protocol.type", "Synchronous", "SemiSynchronous"),
+        "FedAsync": {"protocol.type": "Asynchronous"},
+        "FedBuff": {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2},
+    },
+    "rule": _field("aggregation.rule", *MEANS, *ROBUST),
+    "optimizer": {
+        "no": {},
+        "Momentum": {"aggregation.serverOptimizer": {"type": "Momentum", "momentum": "0.5"}},
+        **{name: {"aggregation.serverOptimizer": {"type": name, **_ADAPTIVE}} for name in ("Adagrad", "Adam", "Yogi")},
+    },
+    "clipping": {"no": {}, "yes": {"aggregation.clipNorm": "5"}},
+    "codec": {
+        **_field("transport.codec", "Float32", "BFloat16", "Float16", "Int8"),
+        "TopK": {"transport.codec": "TopK", "transport.topK.fraction": "0.25"},
+    },
+    "selection": _field("selection.type", "All", "Random", "RoundRobin", "PowerOfChoice", "PerGroup"),
+    "weighting": _field("aggregation.weighting", "TrainingExamples", "CompletedBatches", "Participants"),
+    "masks": {
+        "no": {},
+        "yes": {"privacy.secureAggregation.type": "Masks"},
+        "identities": {"privacy.secureAggregation.type": "Masks"},
+    },
+    "aggregator": _outside_of_spec("no", "spec", "join"),
+    "dtype": _outside_of_spec("float32", "float64", "float16", "bfloat16"),
+    "frozen": _outside_of_spec("no", "yes"),
+    "tied": _outside_of_spec("no", "yes"),
+    "personal": _outside_of_spec("no", "yes"),
+    "initial_model": {"no": {}, "yes": {"initialModel": {"from": "File", "file": "initial.safetensors"}}},
+    "evaluator": _outside_of_spec("no", "yes"),
+    "baseline": {"no": {}, "yes": {"evaluation.localBaseline": True}},
+    "undefined_metric": _outside_of_spec("no", "yes"),
+    "fault": _outside_of_spec("no", "failing", "slow"),
+    "interruption": _outside_of_spec("no", "resume", "restore"),
+}
+"""For each factor, its values and the fields of `spec` that they set. The first value goes with everything."""
+
+DEFAULTS: Row = {factor: next(iter(values)) for factor, values in FACTORS.items()}
+
+
+def _one_of(factor: str, *values: str) -> set[Level]:
+    return {(factor, value) for value in values}
+
+
+def _other_than(factor: str, *values: str) -> set[Level]:
+    return _one_of(factor, *FACTORS[factor]) - _one_of(factor, *values)
+
+
+_CONFLICTS = (
+    (_one_of("protocol", *ASYNCHRONOUS), _one_of("rule", "Scaffold", *ROBUST) | _other_than("selection", "All")),
+    (_one_of("protocol", "FedAsync"), _other_than("codec", "Float32")),
+    (_one_of("protocol", "FedBuff"), _one_of("rule", "FedRec")),
+    (_one_of("rule", *ROBUST), _other_than("optimizer", "no") | _one_of("clipping", "yes")),
+    (_one_of("rule", "Median", "TrimmedMean", "Bulyan"), _one_of("codec", "TopK")),
+    (
+        _one_of("rule", "Scaffold", *ROBUST) - _one_of("rule", "GeometricMedian"),
+        _one_of("weighting", "CompletedBatches"),
+    ),
+    (
+        _other_than("masks", "no"),
+        _one_of("protocol", *ASYNCHRONOUS)
+        | _other_than("rule", "FedAvg", "FedStride", "FedNova")
+        | _one_of("weighting", "CompletedBatches")
+        | _other_than("codec", "Float32"),
+    ),
+    (
+        _other_than("aggregator", "no"),
+        _one_of("protocol", "SemiSynchronous")
+        | _other_than("rule", "FedAvg", "FedStride", "FedRec")
+        | _other_than("weighting", "TrainingExamples")
+        | _one_of("baseline", "yes"),
+    ),
+    (_one_of("aggregator", "spec"), _one_of("masks", "identities")),
+)
+
+REFUSED: set[Pair] = {frozenset((one, other)) for left, right in _CONFLICTS for one in left for other in right}
+"""As documented. They are listed here, and not taken from the product, so that a new refusal fails a test."""
+
+COSTLY = _other_than("aggregator", "no") | _other_than("interruption", "no") | _one_of("fault", "slow")
+"""Values that make a run take longer."""
+
+
+def all_pairs() -> Iterator[Pair]:
+    for first, second in combinations(FACTORS, 2):
+        yield from (frozenset({(first, one), (second, other)}) for one in FACTORS[first] for other in FACTORS[second])
+
+
+def pairs_of(row: Row) -> set[Pair]:
+    return set(map(frozenset, combinations(row.items(), 2)))
+
+
+def describe(row: Row) -> str:
+    """The values that are not defaults, in the form that `parse` reads."""
+    return ",".join(f"{factor}={row[factor]}" for factor in FACTORS if row[factor] != DEFAULTS[factor])
+
+
+def parse(text: str) -> Row:
+    """A row from text such as "rule=FedRec,tied=yes". Raises ValueError."""
+    row = dict(DEFAULTS)
+    for part in filter(None, text.split(",")):
+        factor, _, value = part.partition("=")
+        if value not in FACTORS.get(factor, ()):
+            raise ValueError(f"{part} is unknown; choose from {', '.join(FACTORS.get(factor, FACTORS))}")
+        row[factor] = value
+    return row

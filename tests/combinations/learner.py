@@ -1,0 +1,105 @@
+"""The suite's learner. It records the inputs and results of each training, and the bytes of each upload.
+
+It runs in the folder of its row, which has the file `row` and the journal.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.variables import LearnerVariable
+from metisfl_learner import Capability, Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.connection import transfers
+from metisfl_learner.learner import Weights
+from tests.combinations import model
+from tests.combinations.factors import parse
+from tests.combinations.journal import Journal, learner_name
+from tests.combinations.plan import Plan
+from tests.combinations.schedule import Schedule
+
+
+class CombinationLearner(Learner):
+    supports = tuple(Capability)
+
+    def __init__(self, context: LearnerContext) -> None:
+        super().__init__(context)
+        self._plan = plan = Plan(parse(Path("row").read_text()))
+        self._journal = Journal(Path.cwd())
+        self._name = learner_name(context.state_dir)
+        self._is_baseline = context.state_dir.name == "local-baseline"
+        self._frozen = model.frozen(plan, from_file=False)
+        self._personal = KeptArrays(context, "personal-tensors")
+        self.ties = {"head": "weight"} if plan.has("tied") else {}
+        self.train_examples = 0 if context.evaluator else model.train_examples(plan, self._name)
+        self.test_examples = model.held_out_examples(plan, self._name)
+
+    def initial_weights(self) -> Weights:
+        return model.initial(self._plan, from_file=False)
+
+    def frozen_weights(self) -> Weights:
+        return self._frozen
+
+    def load_frozen_weights(self, weights: Weights) -> None:
+        self._frozen = {name: np.array(array) for name, array in weights.items()}
+
+    def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        if not self._is_baseline:
+            Schedule(self._plan, self._journal).before_training(self._name, task)
+        received, batches = self._read(weights), model.batches(self._plan, self._name)
+        correction = model.flat(task.correction) if task.correction else 0.0
+        values = model.trained(self._name, task.round, received) - batches * task.learning_rate * correction
+        trained = model.tensors(self._plan, values)
+        self._journal.write(
+            "baseline" if self._is_baseline else "trained",
+            self._name,
+            round=task.round,
+            seed=task.seed,
+            learning_rate=task.learning_rate,
+            received=received,
+            correction=correction,
+            personal=self._train_personal(task) if self._plan.has("personal") else None,
+            trained=model.flat(trained),
+        )
+        metrics = model.metrics(self._plan, self._name, received, "train_")
+        return TrainingResult(trained, self.train_examples, batches, metrics)
+
+    def evaluate(self, weights: Weights) -> Evaluation:
+        return Evaluation(self.test_examples, model.metrics(self._plan, self._name, self._read(weights)))
+
+    def _read(self, weights: Weights) -> np.ndarray:
+        """The trainable values. Records if the frozen or tied tensors, or the dtypes, are not the federation's."""
+        values = model.flat(weights)
+        if wrong := model.differing({**weights, **self._frozen}, model.complete(self._plan, values)):
+            self._journal.write("wrong-tensors", self._name, names=wrong)
+        return values
+
+    def _train_personal(self, task: TrainingTask) -> np.ndarray:
+        """The personal tensor counts the trainings of each round. Returns it as it was before this one."""
+        (before,) = self._personal.load([np.zeros(self._plan.rounds + 2)])
+        self._personal.save([before + (np.arange(before.size) == task.round)])
+        return before
+
+
+def record_uploads() -> None:
+    """Record every update that this process and its forks send, also as aggregators."""
+    send = transfers.send
+
+    async def recording(call: Any, first: pb.UploadRequest, content: Any, *more: Any) -> pb.Receipt:
+        header = first.header
+        if "/train/" not in header.task_id:
+            return await send(call, first, content, *more)
+        journal, name = Journal(Path.cwd()), learner_name(Path(os.environ[LearnerVariable.STATE_DIR]))
+        payload = bytes(content.buffers[0]).hex()
+        journal.write("upload", name, task=header.task_id, examples=header.report.examples, payload=payload)
+        receipt = await send(call, first, content, *more)
+        if receipt.outcome == pb.OUTCOME_ACCEPTED:
+            journal.write("accepted", name, task=header.task_id)
+        return receipt
+
+    transfers.send = recording

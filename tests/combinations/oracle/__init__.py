@@ -1,0 +1,32 @@
+"""Checks a finished run against the documented formulas. Imports nothing of the product.
+
+Who contributed to a version can depend on timing, so it is read from the history, and checked against what selection
+and quorum allow. Everything else is computed. Each check raises AssertionError.
+"""
+
+from __future__ import annotations
+
+from tests.combinations.oracle import learner_state, masks, metrics, participation, versions
+from tests.combinations.oracle.record import Record
+
+CHECKS = (
+    participation.check_rounds,
+    participation.check_updates_count_once,
+    participation.check_events_happened,
+    versions.check_inputs,
+    versions.check_versions,
+    versions.check_published_model,
+    metrics.check_evaluations,
+    metrics.check_member_evaluations,
+    metrics.check_evaluator,
+    metrics.check_training_metrics,
+    masks.check_uploads,
+    learner_state.check_control_variates,
+    learner_state.check_personal_tensors,
+    learner_state.check_baselines,
+)
+
+
+def check(record: Record) -> None:
+    for one in CHECKS:
+        one(record)

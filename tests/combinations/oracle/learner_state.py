@@ -1,0 +1,76 @@
+"""Checks what learners keep between tasks: it survives an interruption, and no repeated round counts twice in it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+import numpy as np
+
+from tests.combinations import model
+from tests.combinations.journal import Entry
+from tests.combinations.oracle.metrics import means
+from tests.combinations.oracle.record import Record, assert_close
+from tests.combinations.plan import LEARNING_RATE
+
+
+def check_control_variates(record: Record) -> None:
+    """SCAFFOLD (docs/training.md): each learner gets c − c_k, where c is the weighted mean of all c_k so far."""
+    plan = record.plan
+    if plan.row["rule"] != "Scaffold":
+        return
+    variates: dict[str, np.ndarray] = {}
+    for version, parts in record.contributions.items():
+        if version == record.first_restored:
+            variates.clear()
+        by_examples = plan.row["weighting"] == "TrainingExamples"
+        weights = [model.train_examples(plan, learner) if by_examples else 1 for learner in variates]
+        c = np.average(list(variates.values()), axis=0, weights=weights) if variates else 0.0
+        for part in parts:
+            (training,) = part.trainings
+            correction = c - variates.get(part.member, 0.0)
+            assert_close(training.correction, correction, 1e-5, f"the correction of {part.member} in round {version}")
+            step = model.batches(plan, part.member) * LEARNING_RATE
+            variates[part.member] = np.subtract(training.received, training.trained) / step - correction
+
+
+def check_personal_tensors(record: Record) -> None:
+    if not record.plan.has("personal"):
+        return
+    for position, training in enumerate(record.trainings):
+        expected = sorted(earlier.round for earlier in _predecessors(record, record.trainings[:position], training))
+        found = [round_ for round_, count in enumerate(training.personal) for _ in range(int(count))]
+        assert found == expected, (
+            f"in round {training.round}, the personal tensor of {training.learner} was trained in rounds {found}, "
+            f"expected {expected}"
+        )
+
+
+def check_baselines(record: Record) -> None:
+    """A baseline continues from its own last result, and its metrics are those of such a result."""
+    plan, trainings = record.plan, record.journal.read("baseline")
+    reports = record.query("SELECT version, learner, baseline FROM learner_evaluations WHERE baseline != '{}'")
+    assert bool(reports) == plan.has("baseline"), f"{len(reports)} evaluations have metrics of a local baseline"
+    for position, training in enumerate(trainings):
+        if earlier := _predecessors(record, trainings[:position], training):
+            expected = earlier[-1].trained
+        else:
+            expected = record.received(0) if training.round == 1 else model.flat(model.initial(plan, from_file=False))
+        assert_close(training.received, expected, 0, f"the baseline of {training.learner} in round {training.round}")
+    for version, learner, found in reports:
+        own = [entry for entry in trainings if entry.learner == learner]
+        # Without rounds, a learner may have trained further when it evaluates a version.
+        candidates = own if plan.asynchronous else [entry for entry in own if entry.round <= version][-1:]
+        expected = [means([(1, model.metrics(plan, learner, np.array(entry.trained)))]) for entry in candidates]
+        assert json.loads(found) in expected, f"the baseline of {learner} has wrong metrics with version {version}"
+
+
+def _predecessors(record: Record, earlier: Sequence[Entry], training: Entry) -> list[Entry]:
+    """The trainings that must be in a learner's state before `training`. A task that is repeated has the same seed."""
+    kept = {
+        entry.seed: entry
+        for entry in earlier
+        if entry.learner == training.learner
+        and (entry.continued == training.continued or record.keeps_state(training.learner))
+    }
+    return [entry for entry in kept.values() if entry.seed != training.seed]

@@ -1,0 +1,24 @@
+"""Checks from the bytes of uploads that updates were masked."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tests.combinations import model
+from tests.combinations.oracle.record import Record
+
+
+def check_uploads(record: Record) -> None:
+    """Includes uploads within groups, and those that did not count."""
+    plan = record.plan
+    if not plan.has("masks"):
+        return
+    for upload in record.uploads:
+        if plan.masks_members or upload.learner in plan.learners:
+            assert _is_masked(bytes.fromhex(upload.payload)), f"{upload.learner} sent {upload.task} without masks"
+
+
+def _is_masked(payload: bytes) -> bool:
+    """Without masks, the model's zeros are equal words, also after quantisation. Two may be equal by chance."""
+    words = np.frombuffer(payload, np.uint32)[: model.SIZE]
+    return len(set(words)) >= model.SIZE - 1

@@ -1,0 +1,95 @@
+"""Recomputes the metrics in summary.json and in the history, as means over single learners, whatever the topology."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+
+import numpy as np
+
+from tests.combinations import model
+from tests.combinations.oracle.record import Record, assert_close
+from tests.combinations.plan import EVALUATOR, member_of
+
+Metrics = Mapping[str, float]
+
+
+def check_evaluations(record: Record) -> None:
+    for entry in record.summary["models"]:
+        version, found = entry["version"], {metric["name"]: metric["value"] for metric in entry["metrics"]}
+        learners = _learners_with(record, max((metric["examples"] for metric in entry["metrics"]), default=0))
+        missing = _must_evaluate(record, version) - set(learners)
+        # The mean may be complete before the replacement of a failed learner is asked.
+        replaced = record.plan.row["selection"] != "All" and bool(record.journal.read("fault", round=version + 1))
+        assert EVALUATOR not in learners, f"the learners' metrics of version {version} include the evaluator's"
+        assert len(missing) <= replaced, f"the metrics of version {version} lack {sorted(missing)}"
+        assert found or version < record.plan.rounds, "the last version has no metrics"
+        assert_same(found, _evaluation(record, version, learners), f"version {version}")
+
+
+def check_member_evaluations(record: Record) -> None:
+    rows = record.query("SELECT version, learner, examples, metrics FROM learner_evaluations")
+    assert rows, "the history has no metrics of single members"
+    for version, member, examples, found in rows:
+        learners = [name for name in _learners_with(record, examples) if member_of(name) == member]
+        assert_same(json.loads(found), _evaluation(record, version, learners), f"version {version} at {member}")
+
+
+def check_evaluator(record: Record) -> None:
+    """An evaluator may skip every version but the last."""
+    for entry in record.summary["models"]:
+        version, found = entry["version"], {metric["name"]: metric["value"] for metric in entry["evaluatorMetrics"]}
+        if found or version == record.plan.rounds:
+            expected = _evaluation(record, version, [EVALUATOR] if record.plan.has("evaluator") else [])
+            assert_same(found, expected, f"version {version} at the evaluator")
+
+
+def check_training_metrics(record: Record) -> None:
+    plan = record.plan
+    found = {entry["version"]: entry["trainMetrics"] for entry in record.summary["rounds"]}
+    for version, parts in record.contributions.items():
+        expected = means(
+            (model.train_examples(plan, name), model.metrics(plan, name, record.received(part.base), "train_"))
+            for part in parts
+            for name in (training.learner for training in part.trainings)
+        )
+        assert_same(found[version], expected, f"round {version}")
+
+
+def means(reports: Iterable[tuple[int, Metrics]]) -> Metrics:
+    """The mean of each metric over the reports in which it is defined, weighted by their examples."""
+    values, weights = defaultdict(list), defaultdict(list)
+    for examples, metrics in reports:
+        for name, value in metrics.items():
+            if not math.isnan(value):
+                values[name].append(value)
+                weights[name].append(examples)
+    return {name: np.average(values[name], weights=weights[name]) for name in values}
+
+
+def assert_same(found: Metrics, expected: Metrics, of: str) -> None:
+    assert found.keys() == expected.keys(), f"{of} has the metrics {list(found)}, expected {list(expected)}"
+    for name in expected:
+        assert_close(found[name], expected[name], 1e-10, f"{name} of {of}")
+
+
+def _evaluation(record: Record, version: int, learners: Iterable[str]) -> Metrics:
+    plan, values = record.plan, record.received(version)
+    return means((model.held_out_examples(plan, name), model.metrics(plan, name, values)) for name in learners)
+
+
+def _learners_with(record: Record, examples: int) -> list[str]:
+    return [
+        name for name in [*record.plan.learners, EVALUATOR] if examples & model.held_out_examples(record.plan, name)
+    ]
+
+
+def _must_evaluate(record: Record, version: int) -> set[str]:
+    plan = record.plan
+    if plan.has_deadline or (plan.asynchronous and version < plan.rounds):
+        return set()
+    if version == plan.rounds:
+        return set(plan.learners)
+    return {training.learner for part in record.contributions[version + 1] for training in part.trainings}

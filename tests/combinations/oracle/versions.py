@@ -1,0 +1,84 @@
+"""Recomputes each version from the stored one before it, so that rounding errors do not add up."""
+
+from __future__ import annotations
+
+import ml_dtypes
+import numpy as np
+
+from tests import formulas
+from tests.combinations import model
+from tests.combinations.oracle.record import Contribution, Record, assert_close
+from tests.combinations.plan import LEARNING_RATE, Plan
+
+
+def check_inputs(record: Record) -> None:
+    """Learners got the right model and settings."""
+    wrong = record.journal.read("wrong-tensors")
+    assert not wrong, f"learners had wrong tensors: {wrong}"
+    for parts in record.contributions.values():
+        for part in parts:
+            for training in part.trainings:
+                where = f"of {training.learner} in round {training.round}"
+                assert_close(training.received, record.received(part.base), 0, f"the model {where}")
+                assert_close(training.learning_rate, LEARNING_RATE, 0, f"the learning rate {where}")
+
+
+def check_versions(record: Record) -> None:
+    plan = record.plan
+    initial = model.initial(plan, from_file=plan.has("initial_model"))
+    assert_close(record.versions[0], model.flat(initial), 0, "version 0")
+    aggregation, residuals = formulas.Aggregation(plan.spec), {}
+    for version, parts in record.contributions.items():
+        if version == record.first_restored:
+            # An archive has the moments of the server optimiser, but nothing of single learners.
+            aggregation.last_models.clear()
+            residuals.clear()
+        updates = [
+            formulas.Update(
+                learner=part.member,
+                base=record.received(part.base),
+                change=_uploaded(plan, part.member, _change(record, part), residuals),
+                examples=part.examples,
+                batches=sum(model.batches(plan, training.learner) for training in part.trainings),
+                staleness=version - 1 - part.base,
+            )
+            for part in parts
+        ]
+        expected = aggregation.next_model(record.received(version - 1), updates)
+        what = f"version {version}, of {[part.member for part in parts]},"
+        assert_close(record.versions[version], expected, _tolerance(plan) * max(1, np.abs(expected).max()), what)
+
+
+def check_published_model(record: Record) -> None:
+    wrong = model.differing(record.published, model.complete(record.plan, record.versions[record.plan.rounds]))
+    assert not wrong, f"the published model has wrong tensors: {wrong}"
+
+
+def _change(record: Record, part: Contribution) -> np.ndarray:
+    """What a learner has changed, or the mean of a group."""
+    plan, base = record.plan, record.received(part.base)
+    changes = [training.trained - base for training in part.trainings]
+    if not plan.is_aggregator(part.member):
+        return changes[0]
+    examples = [model.train_examples(plan, training.learner) for training in part.trainings]
+    mean = np.average([base + formulas.clipped(change, plan.spec) for change in changes], axis=0, weights=examples)
+    return formulas.rounded(mean, plan.row["dtype"]) - base
+
+
+def _uploaded(plan: Plan, member: str, change: np.ndarray, residuals: dict[str, np.ndarray]) -> np.ndarray:
+    """A change as the controller decodes it. Updates the member's residual of TopK."""
+    match codec := plan.row["codec"]:
+        case "Float32":
+            return change
+        case "TopK":
+            total = change.astype(np.float32) + residuals.get(member, 0)
+            sent = formulas.top_k(total, float(plan.spec["transport"]["topK"]["fraction"]))
+            residuals[member] = total - sent
+            return sent.astype(np.float64)
+    return formulas.encoded(change, codec, plan.row["dtype"])
+
+
+def _tolerance(plan: Plan) -> float:
+    """Relative to the largest value: four roundings to the dtype, and the arithmetic of codecs and masks."""
+    arithmetic = 1e-6 if plan.has("masks") or plan.row["codec"] != "Float32" else 1e-12
+    return 2 * float(ml_dtypes.finfo(plan.row["dtype"]).eps) + arithmetic

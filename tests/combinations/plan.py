@@ -1,0 +1,139 @@
+"""From a row to the smallest federation in which all of its values have an effect. Pure.
+
+The *members* are what the controller sees: a-0, a-1, … and b-0. A member is a learner, or an aggregator with the
+learners b-0/0, b-0/1, …. Whatever applies to only one member applies to b-0.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property, reduce
+from typing import Any
+
+from tests.combinations.factors import ASYNCHRONOUS, FACTORS, Row
+
+SPECIAL = "b-0"
+EVALUATOR = "e-0"
+LEARNING_RATE = 0.125
+QUORUM_PERCENT = 75
+DEADLINE_SECONDS = 5
+"""Quorum and deadline apply only with a slow learner. The oracle allows for other learners that miss the deadline."""
+
+
+@dataclass(frozen=True)
+class Plan:
+    row: Row
+
+    def has(self, factor: str) -> bool:
+        return self.row[factor] != "no"
+
+    @property
+    def asynchronous(self) -> bool:
+        return self.row["protocol"] in ASYNCHRONOUS
+
+    @property
+    def has_deadline(self) -> bool:
+        return self.row["fault"] == "slow" and not self.asynchronous
+
+    @property
+    def rounds(self) -> int:
+        return 14 if self.asynchronous else 4
+
+    @property
+    def interrupted_round(self) -> int:
+        return 5 if self.asynchronous else 3
+
+    @property
+    def masks_members(self) -> bool:
+        """With aggregators in the spec, updates are masked only within their groups."""
+        return self.has("masks") and self.row["aggregator"] != "spec"
+
+    @property
+    def selected(self) -> int:
+        """Size of a selection: all members but one. Where there is a minimum, a fault requires a replacement."""
+        if self.has("aggregator") and not self.masks_members:
+            return 2
+        return {"Krum": 5, "MultiKrum": 5, "Bulyan": 7}.get(self.row["rule"], 3)
+
+    @property
+    def members(self) -> list[str]:
+        return [*(f"a-{ordinal}" for ordinal in range(self.selected)), SPECIAL]
+
+    @property
+    def learners(self) -> list[str]:
+        return [learner for member in self.members for learner in self.learners_of(member)]
+
+    @property
+    def faulty_learner(self) -> str:
+        return self.learners_of(SPECIAL)[0]
+
+    def is_aggregator(self, member: str) -> bool:
+        return self.has("aggregator") and (member == SPECIAL or (self.has("masks") and not self.masks_members))
+
+    def is_external(self, member: str) -> bool:
+        """Whether it runs with `metisfl join`. Only these keep their state when a federation is restored."""
+        joins = self.row["aggregator"] == "join" or (
+            self.row["interruption"] == "restore" and not self.has("aggregator")
+        )
+        return self.row["masks"] == "identities" or (member == SPECIAL and joins)
+
+    def learners_of(self, member: str) -> list[str]:
+        if not self.is_aggregator(member):
+            return [member]
+        return [f"{member}/{ordinal}" for ordinal in range(4 if member == SPECIAL and self.has("fault") else 3)]
+
+    @property
+    def document(self) -> dict[str, Any]:
+        head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "combination"}}
+        return head | {"spec": self.spec}
+
+    @cached_property
+    def spec(self) -> dict[str, Any]:
+        fields = {
+            "learner.entrypoint": "tests.combinations.learner:CombinationLearner",
+            "learnerGroups": self._groups(),
+            "training.learningRate": str(LEARNING_RATE),
+            "termination.maxRounds": self.rounds,
+            "controller.keepVersions": 100,
+            "selection.minLearners": len(self.members),
+            **self._selection(),
+            **self._deadline(),
+        }
+        for factor, value in self.row.items():
+            fields |= FACTORS[factor][value]
+        spec: dict[str, Any] = {}
+        for path, value in fields.items():
+            *parents, name = path.split(".")
+            reduce(lambda parent, key: parent.setdefault(key, {}), parents, spec)[name] = value
+        return spec
+
+    def _groups(self) -> list[dict[str, Any]]:
+        evaluators = [{"name": "e", "role": "Evaluator"}] if self.has("evaluator") else []
+        return [self._group("a", self.selected), self._group("b", 1), *evaluators]
+
+    def _group(self, name: str, size: int) -> dict[str, Any]:
+        first = f"{name}-0"
+        group = {"external": True, "maxLearners": size} if self.is_external(first) else {"replicas": size}
+        if self.row["aggregator"] == "spec" and self.is_aggregator(first):
+            group["aggregator"] = {"learners": len(self.learners_of(first))}
+        return {"name": name, **group}
+
+    def _selection(self) -> dict[str, Any]:
+        count, total = self.selected, len(self.members)
+        return {
+            "All": {},
+            "Random": {"selection.random": {"fraction": f"{(count - 0.5) / total:.2f}", "seed": 1}},
+            "RoundRobin": {"selection.roundRobin.learners": count},
+            "PowerOfChoice": {"selection.powerOfChoice": {"learners": count, "candidates": total}},
+            "PerGroup": {"selection.perGroup.learners": count - 1},
+        }[self.row["selection"]]
+
+    def _deadline(self) -> dict[str, Any]:
+        if not self.has_deadline:
+            return {}
+        settings = "synchronous" if self.row["protocol"] == "Synchronous" else "semiSynchronous"
+        return {f"protocol.{settings}": {"quorumPercent": QUORUM_PERCENT, "roundDeadlineSeconds": DEADLINE_SECONDS}}
+
+
+def member_of(learner: str) -> str:
+    return learner.partition("/")[0]

@@ -1,0 +1,31 @@
+"""Combinations of features give the versions and metrics of the oracle (docs/testing.md)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.combinations.covering import covering_rows
+from tests.combinations.factors import describe, parse
+from tests.combinations.oracle import Record, check
+from tests.combinations.plan import Plan
+from tests.combinations.run import run
+
+QUICK = (
+    "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,baseline=yes",
+    "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=Int8,dtype=float16,personal=yes,fault=failing",
+    "protocol=FedAsync,rule=FedRec,aggregator=spec,frozen=yes,tied=yes,fault=slow",
+    "optimizer=Adam,codec=BFloat16,selection=Random,initial_model=yes,interruption=restore",
+)
+ALL_PAIRS = [
+    pytest.param(describe(row), id=f"row{n}", marks=pytest.mark.slow) for n, row in enumerate(covering_rows(1))
+]
+
+
+@pytest.mark.parametrize("row", [*QUICK, *ALL_PAIRS])
+def test_versions_and_metrics_match_the_oracle(row: str, tmp_path: Path) -> None:
+    print(f"repeat with: python -m tests.combinations {row}")
+    plan = Plan(parse(row))
+    run(plan, tmp_path)
+    check(Record(plan, tmp_path))
