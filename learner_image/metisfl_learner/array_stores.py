@@ -1,11 +1,13 @@
-"""Stores an array between uploads: in memory, or in a file that survives a restart."""
+"""Stores an array between tasks: in memory, or in a file that survives a restart."""
 
 from __future__ import annotations
 
-import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
@@ -16,69 +18,87 @@ Flat: TypeAlias = NDArray[Any]
 """Shape (elements,)."""
 
 
-class ArrayStore(Protocol):
+class ArrayStore(ABC):
     """One array, which can only be replaced as a whole."""
 
+    @abstractmethod
     def load(self, elements: int | None) -> Flat | None:
-        """A copy of the array that was saved last; None if there is none with this size. `elements`: None for any
-        size."""
-        ...
+        """A copy of the array; None if there is none with this size. `elements`: None for any size."""
 
-    def save(self, array: Flat) -> None: ...
+    @abstractmethod
+    def save(self, *parts: Flat) -> None:
+        """Replace the array with the concatenation of `parts`, which are contiguous."""
+
+    def stage(self, array: Flat) -> Callable[[], None]:
+        """A function that saves the array later, as a result of the task that is in progress now."""
+        return partial(self.save, array)
 
 
-class MemoryStore:
+class MemoryStore(ArrayStore):
     """For learners without a state directory. The array is lost when the process ends."""
 
     def __init__(self) -> None:
         self._array: Flat | None = None
 
+    @property
+    def exists(self) -> bool:
+        return self._array is not None
+
     def load(self, elements: int | None) -> Flat | None:
-        del elements
         return None if self._array is None else self._array.copy()
 
-    def save(self, array: Flat) -> None:
-        self._array = array
+    def save(self, *parts: Flat) -> None:
+        self._array = np.concatenate(parts)
+
+    def delete(self) -> None:
+        self._array = None
 
 
-class FileStore:
-    """A file in the state directory, which needs no memory between uploads. Errors are logged and otherwise ignored.
-    The value then starts at zero again."""
+class FileStore(ArrayStore):
+    """A .npy file, which needs no memory between tasks. Errors are logged and otherwise ignored."""
 
-    def __init__(self, directory: Path, what: str, dtype: DTypeLike, owner: str, log: ContextLogger) -> None:
-        """`what`: one word for what is stored. `owner`: identifies everything that the array depends on. Another owner
-        has another file."""
-        self._path = directory / f"{what}-{hashlib.sha256(owner.encode()).hexdigest()[:32]}.npy"
+    def __init__(self, path: Path, what: str, dtype: DTypeLike, log: ContextLogger) -> None:
+        """`what`: the name of the content in messages."""
+        self._path = path
         self._what = what
         self._dtype = np.dtype(dtype)
         self._log = log
-        with suppress(OSError):
-            self._unfinished.unlink(missing_ok=True)
 
     @property
-    def _unfinished(self) -> Path:
-        return self._path.with_suffix(".tmp")
+    def exists(self) -> bool:
+        with suppress(OSError):
+            return self._path.exists()
+        return False
 
     def load(self, elements: int | None) -> Flat | None:
         try:
             found: Flat = np.load(self._path, allow_pickle=False)
-        except FileNotFoundError:
-            self._log.info("no %s of earlier tasks was found: it starts at zero", self._what)
-            return None
         except (OSError, ValueError, EOFError) as error:
             self._log.warning("the %s in %s cannot be read and starts at zero: %s", self._what, self._path, error)
             return None
         expected = found.shape if elements is None else (elements,)
-        if found.shape != expected or found.dtype != self._dtype or not np.isfinite(found).all():
+        finite = found.dtype.kind != "f" or np.isfinite(found).all()
+        if found.shape != expected or found.dtype != self._dtype or not finite:
             self._log.warning("the %s in %s belongs to another model and starts at zero", self._what, self._path)
             return None
         return found
 
-    def save(self, array: Flat) -> None:
+    def save(self, *parts: Flat) -> None:
+        unfinished = self._path.with_suffix(".tmp")
+        header = {"descr": self._dtype.str, "fortran_order": False, "shape": (sum(map(len, parts)),)}
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
-            with self._unfinished.open("wb") as file:
-                np.save(file, array, allow_pickle=False)
-            self._unfinished.replace(self._path)
+            with unfinished.open("wb") as file:
+                # np.save would need the concatenation in memory.
+                np.lib.format.write_array_header_1_0(file, header)
+                for part in parts:
+                    file.write(part.data)
+            unfinished.replace(self._path)
         except OSError as error:
             self._log.warning("the %s could not be saved; the next task runs without it: %s", self._what, error)
+            with suppress(OSError):
+                unfinished.unlink()
+
+    def delete(self) -> None:
+        with suppress(OSError):
+            self._path.unlink()

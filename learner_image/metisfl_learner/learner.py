@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 from metisfl.logs import ContextLogger
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.timeline import Timeline
 
 Array = NDArray[Any]
 Weights = Mapping[str, Array]
@@ -78,6 +79,7 @@ class LearnerContext:
     """Distinguishes this federation from others with the same name."""
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
+    timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
 
     def warn(self, reason: str, message: str, *, private: str = "") -> None:
         """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.

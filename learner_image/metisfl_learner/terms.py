@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from types import MappingProxyType
 
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -21,6 +21,7 @@ class Terms:
     learner_id: str
     federation: str
     federation_uid: str
+    earlier_uids: tuple[str, ...]
     parameters: Mapping[str, str]
     partition: PartitionPlace
     evaluator: bool
@@ -42,9 +43,14 @@ class Terms:
             learner_id=response.learner_id,
             federation=response.federation,
             federation_uid=response.federation_uid,
+            earlier_uids=tuple(response.earlier_uids),
             parameters=MappingProxyType(dict(response.parameters)),
             partition=PartitionPlace(response.partition.index, response.partition.count),
             evaluator=response.evaluator,
             transport=transport,
             secure_aggregation=response.secure_aggregation if response.HasField("secure_aggregation") else None,
         )
+
+    def differences(self, other: Terms) -> list[str]:
+        """Names of the fields that differ."""
+        return [each.name for each in fields(self) if getattr(self, each.name) != getattr(other, each.name)]

@@ -34,7 +34,7 @@ class CombinationLearner(Learner):
         self._name = learner_name(context.state_dir)
         self._is_baseline = context.state_dir.name == "local-baseline"
         self._frozen = model.frozen(plan, from_file=False)
-        self._personal = KeptArrays(context, "personal-tensors")
+        self._personal = KeptArrays(context, "personal-tensors", essential=True)
         self.ties = {"head": "weight"} if plan.has("tied") else {}
         self.train_examples = 0 if context.evaluator else model.train_examples(plan, self._name)
         self.test_examples = model.held_out_examples(plan, self._name)

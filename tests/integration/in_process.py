@@ -21,6 +21,7 @@ from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tasks.execution import prepare
+from metisfl_learner.timeline import Timeline
 from metisfl_learner.user_code.worker import Worker
 
 SECONDS = 100.0
@@ -92,7 +93,14 @@ async def learn(
         partition = PartitionPlace(terms.partition.index, terms.partition.count)
         state = folder / str(ordinal)
         context = LearnerContext(
-            terms.learner_id, terms.federation, dict(terms.parameters), partition, state, log, terms.evaluator
+            terms.learner_id,
+            terms.federation,
+            dict(terms.parameters),
+            partition,
+            state,
+            log,
+            terms.evaluator,
+            timeline=Timeline(terms.earlier_uids),
         )
         return prepare("test:Class", learner_class, context, terms.transport, terms.federation_uid)
 

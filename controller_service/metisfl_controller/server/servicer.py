@@ -71,6 +71,7 @@ class Servicer:
             partition=pb.Partition(index=learner.partition, count=learner.partitions),
             federation=self._conductor.federation.metadata.name,
             federation_uid=self._conductor.uid,
+            earlier_uids=self._conductor.committed.store.earlier_uids,
             evaluator=learner.evaluator,
             capabilities=announced(),
             secure_aggregation=secure_aggregation_of(self._conductor.federation.spec),

@@ -15,6 +15,12 @@ CREATE TABLE IF NOT EXISTS federation (
   published_version INTEGER
 );
 
+-- The federations that had this state before, oldest first. Learners find their own state by these.
+CREATE TABLE IF NOT EXISTS earlier_uids (
+  id  INTEGER PRIMARY KEY,
+  uid TEXT NOT NULL
+);
+
 CREATE TABLE IF NOT EXISTS versions (
   version    INTEGER PRIMARY KEY,
   file       TEXT NOT NULL,

@@ -93,6 +93,9 @@ class Store:
         try:
             self._open(maker)
             self._start(uid, name, adopt)
+            rows = self._database.execute("SELECT uid FROM earlier_uids ORDER BY id DESC")
+            self.earlier_uids: list[str] = [earlier for (earlier,) in rows]
+            """The federations whose state this one has adopted, newest first."""
         except (sqlite3.Error, OSError, ValueError) as error:
             os.close(self._lock)
             hint = f"; {RESTORE}" if is_damage(error) else ""
@@ -122,6 +125,7 @@ class Store:
             )
         with self._transaction():
             if foreign:
+                self._database.execute("INSERT INTO earlier_uids (uid) SELECT uid FROM federation")
                 self._database.execute(
                     "UPDATE federation SET uid = ?, name = ?, started_at = NULL, state = '', reason = '', "
                     "message = '', completed_at = NULL, published_version = NULL",

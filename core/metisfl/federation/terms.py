@@ -47,6 +47,7 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
     aggregation = spec.aggregation
     normalised = aggregation.rule is AggregationRule.FED_NOVA
     return pb.SecureAggregation(
+        min_contributors=spec.secure_aggregation.min_contributors,
         clipping_range=float(spec.secure_aggregation.clipping_range),
         clip_norm=float(aggregation.clip_norm or 0),
         local_momentum=float(aggregation.fed_nova_or_default.local_momentum) if normalised else None,

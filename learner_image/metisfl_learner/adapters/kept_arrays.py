@@ -6,21 +6,23 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from metisfl_learner.array_stores import ArrayStore, FileStore, MemoryStore
+from metisfl_learner.array_stores import ArrayStore
+from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import Array, LearnerContext
 
 
 class KeptArrays:
     """In the learner's state directory, or in memory without one."""
 
-    def __init__(self, context: LearnerContext, what: str = "optimizer-state") -> None:
-        """`what` is kept, in one word."""
+    def __init__(self, context: LearnerContext, what: str = "optimizer-state", *, essential: bool = False) -> None:
+        """`what` and `essential`: see `Checkpoints`."""
+        self._essential = essential
         self._context = context
         self._what = what
         self._stores: dict[str, ArrayStore] = {}
 
     def load(self, like: Sequence[Array]) -> Sequence[Array]:
-        """What was saved last with the shapes and dtypes of `like`, or else `like`."""
+        """The arrays that the task in progress starts from, with the shapes and dtypes of `like`, or else `like`."""
         saved = self._store(like).load(sum(array.nbytes for array in like))
         if saved is None:
             return like
@@ -31,17 +33,11 @@ class KeptArrays:
         """Keep the arrays, unless training diverged: their NaN would spoil all later tasks."""
         if arrays and all(np.isfinite(array).all() for array in arrays):
             flat = [np.ascontiguousarray(array).reshape(-1).view(np.uint8) for array in arrays]
-            self._store(arrays).save(np.concatenate(flat))
+            self._store(arrays).save(*flat)
 
     def _store(self, arrays: Sequence[Array]) -> ArrayStore:
         """Arrays of other kinds have another file."""
         kind = " ".join(f"{array.dtype}{array.shape}" for array in arrays)
         if kind not in self._stores:
-            context = self._context
-            owner = f"{context.federation_uid}/{context.learner_id}/{kind}"
-            self._stores[kind] = (
-                MemoryStore()
-                if context.state_dir is None
-                else FileStore(context.state_dir, self._what, np.uint8, owner, context.logger)
-            )
+            self._stores[kind] = Checkpoints(self._context, self._what, kind=kind, essential=self._essential)
         return self._stores[kind]

@@ -83,6 +83,11 @@ class Masks(Protection):
             raise SecureAggregationError("the keys are gone: this learner was restarted, or has a newer task")
         match step.WhichOneof("step"):
             case "roster" if session.roster is None:
+                if step.roster.min_contributors < self._terms.min_contributors:
+                    raise SecureAggregationError(
+                        f"the controller would open sums of {step.roster.min_contributors} updates, and this learner "
+                        f"has agreed to at least {self._terms.min_contributors}"
+                    )
                 shares = session.secrets.share(_roster(step.roster), step.roster.position)
                 session.roster = step.roster
                 session.reply = pb.MaskingReply(task_id=task_id, shares=_shares(shares))

@@ -3,22 +3,32 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from copy import copy
+from dataclasses import replace
+from pathlib import Path
 
 from metisfl.logs import ContextLogger
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import IDENTITY_KEYS, Need
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.learner import Weights
+from metisfl_learner.privacy.guarantees import FILE, Guarantees
 from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.protection import Clear, Protection
+from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms
 
 
 class SitePolicy:
     """Checks the terms of every Join, and chooses the protection for them."""
 
-    def __init__(self, identities: Identities | None = None) -> None:
-        """`identities`: this learner's identity key and those of the others, if the site has them."""
+    def __init__(self, identities: Identities | None = None, state_dir: Path | None = None) -> None:
+        """`identities`: this learner's identity key and those of the others, if the site has them. Without
+        `state_dir`, earlier terms are remembered only until the process ends. Raises FatalError."""
         self._identities = identities
+        self._file = None if state_dir is None else state_dir / FILE
+        self._guarantees = Guarantees() if self._file is None else Guarantees.read(self._file)
+        self._untrained: dict[str, Weights] = {}
 
     @property
     def needs(self) -> Sequence[Need]:
@@ -27,7 +37,7 @@ class SitePolicy:
             return ()
         return (Need(IDENTITY_KEYS, "this learner has an identity key", "join without it"),)
 
-    def accept(self, terms: Terms) -> None:
+    def accept(self, terms: Terms, log: ContextLogger) -> None:
         """Raises FatalError if the learner must not take part on these terms."""
         if terms.evaluator:
             return  # Evaluators refuse every task that would send a model.
@@ -37,10 +47,41 @@ class SitePolicy:
                 "this learner has an identity key, and the federation does not mask updates: set "
                 "privacy.secureAggregation in a new federation, or join without an identity key",
             )
+        offered = self._offered(terms)
+        if loss := self._guarantees.lost_in(offered):
+            consent = "" if self._file is None else f"delete {FILE} in the learner's state directory and "
+            raise FatalError(ExitCode.REFUSED, f"{loss}. To accept the weaker protection, {consent}start it again")
+        if offered != self._guarantees:
+            self._record(offered, log)
+
+    def with_first_weights(self, prepared: PreparedLearner) -> PreparedLearner:
+        """The learner with the initial weights of this process's first instance. A later instance may return trained
+        ones, for example if the model is a global variable, and initial weights are sent in the clear."""
+        if prepared.untrained is None:
+            return prepared
+        first = self._untrained.setdefault(prepared.description.layout.digest, prepared.untrained)
+        return replace(prepared, untrained=first)
 
     def protection(self, terms: Terms, threads: int, log: ContextLogger) -> Protection:
         """A new protection for accepted terms."""
         if terms.evaluator or terms.secure_aggregation is None:
             return Clear()
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
-        return Masks(terms.secure_aggregation, threads, log, self._identities)
+        required = copy(terms.secure_aggregation)
+        required.min_contributors = self._guarantees.min_contributors
+        return Masks(required, threads, log, self._identities)
+
+    def _offered(self, terms: Terms) -> Guarantees:
+        if terms.secure_aggregation is None:
+            return Guarantees()
+        # Earlier controllers do not announce the minimum. Their rosters are checked against the recorded one.
+        minimum = terms.secure_aggregation.min_contributors or self._guarantees.min_contributors
+        return Guarantees(secure_aggregation=True, identity_keys=self._identities is not None, min_contributors=minimum)
+
+    def _record(self, guarantees: Guarantees, log: ContextLogger) -> None:
+        self._guarantees = guarantees
+        if self._file is not None:
+            try:
+                guarantees.write(self._file)
+            except OSError as error:
+                log.warning("%s was not saved, so weaker terms would be accepted after a restart: %s", FILE, error)

@@ -26,6 +26,7 @@ from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slo
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tasks.execution import PreparedLearner, prepare
 from metisfl_learner.terms import Terms
+from metisfl_learner.timeline import Timeline
 from metisfl_learner.user_code.loading import EntrypointError, load_class
 from metisfl_learner.user_code.worker import Worker
 
@@ -73,7 +74,7 @@ async def _run_learner(settings: Settings, worker: Worker) -> None:
             log,
             share_errors=settings.share_errors,
             share_metrics=settings.share_metrics,
-            policy=SitePolicy(_identities(settings)),
+            policy=SitePolicy(_identities(settings), settings.state_dir),
         )
         error_text = ""
         try:
@@ -131,6 +132,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         evaluator=terms.evaluator,
         logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
         federation_uid=terms.federation_uid,
+        timeline=Timeline(terms.earlier_uids),
     )
     return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 

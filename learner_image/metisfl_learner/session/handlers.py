@@ -37,6 +37,21 @@ class RunningTask:
     progress: Progress = field(default_factory=Progress)
     began_at: float = field(default_factory=time.monotonic)
     handle: asyncio.Task[None] | None = None
+    _upload_seconds: float = 0.0
+
+    def __post_init__(self) -> None:
+        if self.task.deadline_seconds:
+            self.set_deadline(self.task.deadline_seconds)
+
+    def set_deadline(self, seconds: float) -> None:
+        """The result must arrive within this time from now."""
+        self.progress.deadline = time.monotonic() + seconds - self._upload_seconds
+
+    def reserve_upload_time(self) -> None:
+        """The download is complete. Leave as much time for the upload as it took."""
+        self._upload_seconds = time.monotonic() - self.began_at
+        if self.progress.deadline is not None:
+            self.progress.deadline -= self._upload_seconds
 
     def set_activity(self, activity: pb.Activity.ValueType, fraction: Callable[[], float] = lambda: 0.0) -> None:
         self.activity, self.fraction = activity, fraction
@@ -87,10 +102,7 @@ class TaskHandlers:
     async def _train(self, running: RunningTask) -> Result:
         task, prepared, progress = running.task, running.prepared, running.progress
         received = await self._download_model(running)
-        if task.deadline_seconds:
-            # Leave as much time for the upload as the download took.
-            downloaded = time.monotonic() - running.began_at
-            progress.deadline = running.began_at + task.deadline_seconds - downloaded
+        running.reserve_upload_time()
         if task.evaluate:
             await self._report_metrics(running, received, progress)
         running.set_activity(pb.ACTIVITY_TRAINING, lambda: progress.fraction)

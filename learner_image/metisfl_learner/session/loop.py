@@ -135,15 +135,16 @@ class Session:
         response = await self._request_lease()
         _require(self._needs, response)
         terms = Terms.of(response)
-        self._policy.accept(terms)
-        if self._runner is not None:
+        self._policy.accept(terms, self._log)
+        if self._runner is not None and self._terms is not None:
             if terms == self._terms:
                 return self._runner
-            self._log.warning("the federation has changed: joining again with its new settings")
+            changed = ", ".join(terms.differences(self._terms))
+            self._log.warning("the federation has changed: joining again with its new settings (%s)", changed)
             self._runner.cancel_all()
             self._runner = None
         self._terms = terms
-        prepared = await self._set_up(terms)
+        prepared = self._policy.with_first_weights(await self._set_up(terms))
         _require(prepared.needs, response)
         self._watch.patience_seconds = prepared.cancel_seconds
         return TaskRunner(

@@ -33,6 +33,7 @@ from metisfl_learner.session.task_tracker import (
     Answer,
     Cancel,
     Continue,
+    Extend,
     Forget,
     Log,
     Respond,
@@ -160,6 +161,9 @@ class TaskRunner:
                         self._begin_protection(task.task_id)
                 case Continue(task_id):
                     self._begin_protection(task_id)
+                case Extend(seconds):
+                    if self._running is not None:
+                        self._running.set_deadline(seconds)
                 case Respond(step):
                     self._respond(step)
                 case Cancel(task_id, reason):

@@ -31,6 +31,13 @@ class Continue:
 
 
 @dataclass(frozen=True)
+class Extend:
+    """The task in progress has a new deadline, this many seconds from now."""
+
+    seconds: float
+
+
+@dataclass(frozen=True)
 class Cancel:
     """Cancel the task in progress."""
 
@@ -89,7 +96,7 @@ class Respond:
     step: pb.Task
 
 
-Action = Start | Continue | Cancel | Send | Accepted | Forget | Answer | Log | Stop | Respond
+Action = Start | Continue | Extend | Cancel | Send | Accepted | Forget | Answer | Log | Stop | Respond
 
 
 @dataclass
@@ -156,8 +163,9 @@ class TaskTracker:
         return list(self.held), self.running.task_id if self.running is not None else ""
 
     def _begin(self, task: pb.Task) -> list[Action]:
+        extend: list[Action] = [Extend(task.deadline_seconds)] if task.deadline_seconds else []
         if self.running is not None and self.running.task_id == task.task_id:
-            return []
+            return extend
         if task.task_id in self.held:
             return [Send(self.held[task.task_id])]
         if (
@@ -173,7 +181,7 @@ class TaskTracker:
             return [forget, Continue(task.task_id), Send(result)]
         if task.continues and self.running is not None and self.running.task_id == task.continues:
             self.running.task_id = task.task_id
-            return [Continue(task.task_id)]
+            return [Continue(task.task_id), *extend]
         actions = self._cancel("another task replaces it")
         self.running = task
         return [*actions, Start(task)]

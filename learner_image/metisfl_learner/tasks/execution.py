@@ -23,7 +23,7 @@ from metisfl.wire.tensor_files import mapped
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import LOSSLESS, Transport
 from metisfl.wire.unsent import ALL_SENT, FrozenSection, UnsentTensors
-from metisfl_learner.array_stores import FileStore, MemoryStore
+from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -36,6 +36,7 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.tasks.local_baseline import LocalBaseline
+from metisfl_learner.timeline import Timeline
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.user_code import checks, frozen
 from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
@@ -54,6 +55,7 @@ class PreparedLearner:
     cancel_seconds: float
     """Minimum time that its code may continue with a cancelled task."""
     create_baseline: Callable[[PreparedLearner], LocalBaseline]
+    timeline: Timeline
     state_dir: Path | None = None
     without_ties: bool = False
     """Whether this federation sends tied tensors only once."""
@@ -157,6 +159,7 @@ def prepare(
     federation_uid: str = "",
 ) -> PreparedLearner:
     """Create a learner and its description. Raises EntrypointError."""
+    context = replace(context, federation_uid=federation_uid or context.federation_uid)
     learner = construct(entrypoint, learner_class, context)
     try:
         # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
@@ -169,9 +172,10 @@ def prepare(
         prepared = PreparedLearner(
             learner,
             description,
-            lambda layout: UpdateEncoder(transport, layout, _stores(context, federation_uid, layout)),
+            lambda layout: UpdateEncoder(transport, layout, _stores(context, layout)),
             context.cancel_seconds,
             lambda prepared: _baseline(prepared, entrypoint, learner_class, context),
+            context.timeline,
             context.state_dir,
             untrained=untrained,
             threads=context.threads,
@@ -182,13 +186,11 @@ def prepare(
         raise EntrypointError(f"entrypoint {entrypoint}: {error}") from error
 
 
-def _stores(context: LearnerContext, federation_uid: str, layout: Layout) -> Stores:
-    folder, owner = context.state_dir, f"{federation_uid}/{context.learner_id}/{layout.digest}"
-    if folder is None:
-        return Stores()
+def _stores(context: LearnerContext, layout: Layout) -> Stores:
     return Stores(
-        residual=FileStore(folder, "residual", np.float32, owner, context.logger),
-        control=FileStore(folder, "variate", np.uint8, owner, context.logger),
+        residual=Checkpoints(context, "residual", np.float32, layout.digest),
+        # Archives do not contain the global variate, so all variates of a restored federation start at zero.
+        control=Checkpoints(context, "variate", np.uint8, layout.digest, inherited=False),
     )
 
 
@@ -196,10 +198,10 @@ def _baseline(
     prepared: PreparedLearner, entrypoint: str, learner_class: type[Learner], context: LearnerContext
 ) -> LocalBaseline:
     folder = None if context.state_dir is None else context.state_dir / "local-baseline"
-    owner = f"{context.federation_uid}/{context.learner_id}/{prepared.layout.digest}"
+    context = replace(context, state_dir=folder)
 
     def create() -> Learner:
-        learner = construct(entrypoint, learner_class, replace(context, state_dir=folder))
+        learner = construct(entrypoint, learner_class, context)
         if prepared.description.unsent.frozen is not None:
             learner.load_frozen_weights(prepared.learner.frozen_weights())
         return learner
@@ -208,7 +210,7 @@ def _baseline(
         create,
         prepared.pack,
         prepared.weights,
-        MemoryStore() if folder is None else FileStore(folder, "model", np.uint8, owner, context.logger),
+        Checkpoints(context, "model", kind=prepared.layout.digest, essential=True),
         context.logger,
     )
 
@@ -251,6 +253,7 @@ def evaluate(
     when `progress` was cancelled."""
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
+    prepared.timeline.enter(task)
     learner, weights = prepared.learner, prepared.weights(model)
     if progress is None:
         outcome = _call("evaluate()", lambda: learner.evaluate(weights))
@@ -275,6 +278,7 @@ def train(
 
     The time in the report only includes `Learner.train`, because protocols use it as the time per batch.
     """
+    prepared.timeline.enter(task)
     control, model = prepared.encoder.control, received.model
     training = _training(prepared, task, progress)
     if control is not None:
@@ -302,6 +306,7 @@ def train(
 
 def train_baseline(prepared: PreparedLearner, task: pb.Task, received: ReceivedModel, progress: Progress) -> None:
     """The same training for the model that only uses this learner's data. Raises TaskCancelled."""
+    prepared.timeline.enter(task)
     prepared.baseline.train(received.model, task.model_version, _training(prepared, task, progress))
 
 

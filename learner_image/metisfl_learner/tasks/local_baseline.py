@@ -36,19 +36,18 @@ class LocalBaseline:
         self._store = store
         self._log = log
         self._learner: Learner | None = None
-        self._model: Buffer | None = None
 
     def train(self, received: Buffer, version: int, task: TrainingTask) -> None:
         """Train for one round. Training starts from `received` if that is version 0, and for learners that join later
         from the initial weights of their class. Raises TaskCancelled."""
         try:
             learner = self._instance()
-            model = self._current()
+            model = self._store.load(None)
             if model is None:
                 model = received if version == 0 else self._pack("initial_weights()", learner.initial_weights())
             alone = replace(task, proximal_mu=0.0, correction=None)
-            self._model = self._pack("train()", learner.train(self._unpack(model), alone).weights)
-            self._store.save(self._model)
+            trained = self._pack("train()", learner.train(self._unpack(model), alone).weights)
+            self._store.save(trained)
         except TaskCancelled:
             raise
         except BaseException as error:  # noqa: BLE001 - users' code may raise anything
@@ -56,7 +55,7 @@ class LocalBaseline:
 
     def evaluate(self) -> Mapping[str, float]:
         """Its metrics on the learner's held-out examples; empty before it has been trained."""
-        model = self._current()
+        model = self._store.load(None)
         if model is None:
             return {}
         try:
@@ -71,8 +70,3 @@ class LocalBaseline:
         if self._learner is None:
             self._learner = self._create()
         return self._learner
-
-    def _current(self) -> Buffer | None:
-        if self._model is None:
-            self._model = self._store.load(None)
-        return self._model

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Callable
 
 from metisfl_learner.array_stores import ArrayStore, Flat
 
@@ -12,7 +13,7 @@ class UploadState:
 
     def __init__(self, store: ArrayStore) -> None:
         self._store = store
-        self._pending: tuple[str, Flat] | None = None
+        self._pending: tuple[str, Callable[[], None]] | None = None
         self._lock = threading.Lock()
 
     def accepted(self, task_id: str) -> None:
@@ -20,10 +21,10 @@ class UploadState:
         with self._lock:
             if self._pending is None or self._pending[0] != task_id:
                 return
-            _, array = self._pending
+            _, save = self._pending
             self._pending = None
             # Inside of the lock, because the next task may have started, and must not use the old state.
-            self._store.save(array)
+            save()
 
     def forget(self, task_id: str | None = None) -> None:
         """This task's upload, or any pending one, will not count. The state does not change."""
@@ -38,4 +39,4 @@ class UploadState:
     def _propose(self, task_id: str, array: Flat) -> None:
         """Set the new state, which applies if this task's upload is accepted."""
         with self._lock:
-            self._pending = (task_id, array)
+            self._pending = (task_id, self._store.stage(array))

@@ -127,7 +127,9 @@ async def test_topk_makes_up_for_what_it_left_out_once_that_counts(
     updates = []
     async with attach(controller.address, fresh(), state_dir=tmp_path if kept == "in a file" else None):
         for number in range(3):
-            controller.tasks.put_nowait(train(f"t{number}"))
+            task = train(f"t{number}")
+            task.round = number + 1
+            controller.tasks.put_nowait(task)
             updates.append(decoded(controller, await controller.next_receipted())["w"].copy())
             # The receipt has been read, and acted on, by the time the learner reports that it is idle.
             controller.heartbeats.clear()

@@ -6,11 +6,13 @@ import asyncio
 import threading
 from typing import Any
 
+import grpc
 import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
+from metisfl_learner.exits import FatalError
 from metisfl_learner.tasks import execution
 from tests.integration.learner.conftest import WAIT_SECONDS
 from tests.integration.learner.test_session import contents, train
@@ -81,3 +83,38 @@ async def test_a_result_belongs_to_the_task_that_continued_it_at_the_last_moment
         continued.set()
         await controller.activities(pb.ACTIVITY_UPLOADING)
     assert {beat.task_id for beat in controller.heartbeats if beat.activity == pb.ACTIVITY_UPLOADING} == {"new"}
+
+
+async def restart(controller: Any, **terms: Any) -> None:
+    await controller.stop()
+    controller.terms = terms
+    controller.tasks_refusals = [(grpc.StatusCode.UNAUTHENTICATED, "unknown lease")]
+    await controller.start()
+
+
+async def test_a_learner_ends_if_its_controller_returns_without_masks(controller: Any, attach: Any) -> None:
+    async with attach(controller.address, InPlace) as session:
+        await controller.next_ready()
+        await restart(controller)
+        with pytest.raises(FatalError, match="masked before"):
+            await asyncio.wait_for(session, WAIT_SECONDS)
+
+
+async def test_a_model_in_a_global_variable_is_not_sent_trained_to_a_new_federation(
+    controller: Any, attach: Any
+) -> None:
+    shared = {"w": np.zeros(5, np.float32)}
+
+    class Global(InPlace):
+        def __init__(self, context: LearnerContext) -> None:
+            super().__init__(context)
+            self.model = shared
+
+    async with attach(controller.address, Global):
+        await controller.next_ready()
+        controller.tasks.put_nowait(train("t", 0))
+        await controller.activities(pb.ACTIVITY_UPLOADING)
+        await restart(controller, **controller.terms, federation_uid="new")
+        await controller.next_ready()
+        controller.tasks.put_nowait(pb.Task(task_id="init", kind=pb.TASK_KIND_INITIALISE))
+        assert not contents(controller, await controller.next_receipted())["w"].any()

@@ -16,6 +16,7 @@ from metisfl.wire.capabilities import Capability, Need
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
+from tests.waiting import until
 
 # More than two chunks.
 ELEMENTS = 700_000
@@ -394,3 +395,24 @@ async def test_what_a_proxy_takes_is_no_sign_of_the_controller(controller: Any, 
         await controller.start()
         with pytest.raises(FatalError, match="could not be reached"):
             await asyncio.wait_for(session, 20)
+
+
+@pytest.mark.parametrize("again", [{"task_id": "t"}, {"task_id": "new", "continues": "t"}])
+async def test_a_running_task_gets_the_deadline_of_the_next_attempt(controller: Any, attach: Any, again: Any) -> None:
+    tasks, done = [], threading.Event()
+
+    class Slow(AddOne):
+        def train(self, weights: Any, task: Any) -> TrainingResult:
+            tasks.append(task)
+            done.wait(40)
+            return super().train(weights, task)
+
+    controller.serve(0, model(2))
+    async with attach(controller.address, Slow):
+        controller.tasks.put_nowait(train("t", 0, deadline_seconds=10))
+        (running,) = await until(lambda: tasks)
+        first = running.deadline
+        controller.tasks.put_nowait(train(version=0, deadline_seconds=1000, **again))
+        await until(lambda: running.deadline >= first + 990)
+        done.set()
+        assert (await controller.next_receipted()).header.task_id == again["task_id"]

@@ -14,6 +14,7 @@ OTHER = {
     "partition": pb.Partition(index=1, count=2),
     "federation": "other",
     "federation_uid": "other",
+    "earlier_uids": ["other"],
     "codec": model_pb2.CODEC_INT8,
     "topk_fraction": 0.25,
     "compression": model_pb2.COMPRESSION_ZSTD,

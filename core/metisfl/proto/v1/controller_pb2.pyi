@@ -336,6 +336,7 @@ class JoinResponse(_message.Message):
     EVALUATOR_FIELD_NUMBER: _builtins.int
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     SECURE_AGGREGATION_FIELD_NUMBER: _builtins.int
+    EARLIER_UIDS_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
     federation: _builtins.str
@@ -369,6 +370,10 @@ class JoinResponse(_message.Message):
     def secure_aggregation(self) -> Global___SecureAggregation:
         """Set if training results are masked (metisfl.secure_aggregation)."""
 
+    @_builtins.property
+    def earlier_uids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The federations whose history this one continues, from an archive or their volume. Newest first."""
+
     def __init__(
         self,
         *,
@@ -387,10 +392,11 @@ class JoinResponse(_message.Message):
         evaluator: _builtins.bool = ...,
         capabilities: _abc.Iterable[Global___Capability.ValueType] | None = ...,
         secure_aggregation: Global___SecureAggregation | None = ...,
+        earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -405,22 +411,26 @@ class SecureAggregation(_message.Message):
     CLIPPING_RANGE_FIELD_NUMBER: _builtins.int
     CLIP_NORM_FIELD_NUMBER: _builtins.int
     LOCAL_MOMENTUM_FIELD_NUMBER: _builtins.int
+    MIN_CONTRIBUTORS_FIELD_NUMBER: _builtins.int
     clipping_range: _builtins.float
     """Values are clipped to ± this."""
     clip_norm: _builtins.float
     """Maximum L2 norm of an update. Larger updates are scaled down to it. 0 means no limit."""
     local_momentum: _builtins.float
     """FedNova: updates are divided by their accumulated local steps, with this momentum."""
+    min_contributors: _builtins.int
+    """The least Roster.min_contributors. 0 from controllers that do not announce it."""
     def __init__(
         self,
         *,
         clipping_range: _builtins.float = ...,
         clip_norm: _builtins.float = ...,
         local_momentum: _builtins.float | None = ...,
+        min_contributors: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "local_momentum", b"local_momentum"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "clip_norm", b"clip_norm", "clipping_range", b"clipping_range", "local_momentum", b"local_momentum"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum", "clip_norm", b"clip_norm", "clipping_range", b"clipping_range", "local_momentum", b"local_momentum", "min_contributors", b"min_contributors"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__local_momentum: _TypeAlias = _typing.Literal["local_momentum"]  # noqa: Y015
     _WhichOneofArgType__local_momentum: _TypeAlias = _typing.Literal["_local_momentum", b"_local_momentum"]  # noqa: Y015

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import io
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
 import torch
 
-from metisfl_learner.array_stores import ArrayStore, FileStore, MemoryStore
+from metisfl_learner.array_stores import Flat
+from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import LearnerContext
+
+_ALIGNMENT = 64
+_ZIP = b"PK\x03\x04"
 
 
 class KeptState:
@@ -20,18 +25,14 @@ class KeptState:
 
     def __init__(self, context: LearnerContext) -> None:
         self._log = context.logger
-        self._store: ArrayStore = MemoryStore()
-        if context.state_dir is not None:
-            owner = f"{context.federation_uid}/{context.learner_id}"
-            self._store = FileStore(context.state_dir, "optimizer-state", np.uint8, owner, context.logger)
+        self._store = Checkpoints(context, "optimizer-state")
 
     def restore(self, optimizer: Any) -> None:
         """Give a new optimiser the state of the last one, if it is of the same kind for the same parameters."""
         stored = self._store.load(None)
         if stored is None:
             return
-        # A GPU's state may come back where there is none; the optimiser moves it to its parameters.
-        saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
+        saved = _decode(stored)
         if saved["optimizer"] != _description(optimizer):
             self._log.warning("the optimizer or its parameters have changed: its state begins at zero")
             return
@@ -42,9 +43,48 @@ class KeptState:
         state = optimizer.state_dict()["state"]
         if not state or not all(_finite(value) for values in state.values() for value in values.values()):
             return
-        file = io.BytesIO()
-        torch.save({"optimizer": _description(optimizer), "state": state}, file)
-        self._store.save(np.frombuffer(file.getbuffer(), np.uint8))
+        self._store.save(*_encode(_description(optimizer), state))
+
+
+def _encode(description: list[Any], state: dict[Any, dict[str, Any]]) -> Iterator[Flat]:
+    """Aligned parts: the size of a document of `torch.save`, the document, and the bytes of each tensor that it has a
+    placeholder for. Inside the document, tensors would be copied twice in each direction."""
+    outline = {
+        index: {name: value.to("meta") if _is_plain(value) else value for name, value in values.items()}
+        for index, values in state.items()
+    }
+    file = io.BytesIO()
+    torch.save({"optimizer": description, "state": outline}, file)
+    document = np.frombuffer(file.getbuffer(), np.uint8)
+    tensors = [value for values in state.values() for value in values.values() if _is_plain(value)]
+    contents = [tensor.detach().cpu().reshape(-1).view(torch.uint8).numpy() for tensor in tensors]
+    for part in (np.array([document.size], ">u8").view(np.uint8), document, *contents):
+        yield part
+        yield np.zeros(-part.size % _ALIGNMENT, np.uint8)
+
+
+def _decode(stored: Flat) -> Any:
+    """The document, with tensors that share the memory of `stored`."""
+    if stored[: len(_ZIP)].tobytes() == _ZIP:
+        return _load(stored)  # Earlier releases stored only a document, with the tensors in it.
+    end = _ALIGNMENT + int.from_bytes(stored[:8].tobytes(), "big")
+    saved = _load(stored[_ALIGNMENT:end])
+    for values in saved["state"].values():
+        for name, value in values.items():
+            if isinstance(value, torch.Tensor) and value.is_meta:
+                start = end + -end % _ALIGNMENT
+                end = start + value.nbytes
+                values[name] = torch.from_numpy(stored[start:end]).view(value.dtype).view(value.shape)
+    return saved
+
+
+def _load(document: Flat) -> Any:
+    # The state may have been saved on a GPU that is not there now. The optimiser moves it to its parameters.
+    return torch.load(io.BytesIO(document.tobytes()), map_location="cpu", weights_only=True)
+
+
+def _is_plain(value: Any) -> bool:
+    return type(value) is torch.Tensor and value.layout is torch.strided and value.is_contiguous() and value.numel() > 1
 
 
 def _description(optimizer: Any) -> list[Any]:
@@ -53,4 +93,5 @@ def _description(optimizer: Any) -> list[Any]:
 
 
 def _finite(value: Any) -> bool:
-    return not isinstance(value, torch.Tensor) or bool(torch.isfinite(value).all())
+    # A finite sum has only finite terms, and needs no temporary tensors. It may overflow, though.
+    return not isinstance(value, torch.Tensor) or bool(value.sum().isfinite() or value.isfinite().all())

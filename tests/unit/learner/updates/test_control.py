@@ -67,7 +67,7 @@ def make(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Control
     if request.param == "memory":
         store = MemoryStore()
         return lambda: variate(store)
-    return lambda: variate(FileStore(tmp_path, "variate", np.uint8, "owner", logger("test")))
+    return lambda: variate(FileStore(tmp_path / "variate.npy", "variate", np.uint8, logger("test")))
 
 
 def test_it_follows_option_two(make: Callable[[], ControlVariate]) -> None:
@@ -142,7 +142,7 @@ def test_another_generation_begins_at_zero(make: Callable[[], ControlVariate]) -
 @pytest.mark.parametrize("damage", ["lost", "cut", "not finite"])
 def test_a_lost_or_damaged_variate_begins_at_zero(tmp_path: Path, damage: str) -> None:
     def make() -> ControlVariate:
-        return variate(FileStore(tmp_path, "variate", np.uint8, "owner", logger("test")))
+        return variate(FileStore(tmp_path / "variate.npy", "variate", np.uint8, logger("test")))
 
     own = make()
     change(own, "one", 3, received(0))

@@ -187,7 +187,7 @@ Make = Callable[[], FileStore]
 
 @pytest.fixture
 def make_file(tmp_path: Path) -> Make:
-    return lambda: FileStore(tmp_path / "state", "residual", np.float32, "uid/silo-0/layout", logger("test"))
+    return lambda: FileStore(tmp_path / "state" / "residual.npy", "residual", np.float32, logger("test"))
 
 
 def test_a_residual_outlives_the_process(make_file: Make) -> None:
@@ -224,12 +224,6 @@ def test_a_full_disk_is_logged_and_harmless(
     def full(*_: Any, **__: Any) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(np, "save", full)
+    monkeypatch.setattr(np.lib.format, "write_array_header_1_0", full)
     make_file().save(np.ones(4, np.float32))
     assert "the residual could not be saved" in caplog.text
-
-
-def test_each_federation_learner_and_layout_has_its_own_residual(tmp_path: Path) -> None:
-    for owner in ("uid/a-0/x", "uid/a-1/x", "../../x"):
-        FileStore(tmp_path, "residual", np.float32, owner, logger("test")).save(np.ones(1, np.float32))
-    assert len(list(tmp_path.iterdir())) == 3

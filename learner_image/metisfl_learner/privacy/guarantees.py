@@ -1,0 +1,55 @@
+"""The protection that a learner's updates have had, recorded so that later terms cannot take it away."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from metisfl.host import files
+from metisfl_learner.exits import ExitCode, FatalError
+
+FILE = "privacy.json"
+"""In the learner's state directory. It applies to all federations, because a controller chooses its own UID."""
+
+
+@dataclass(frozen=True)
+class Guarantees:
+    """`min_contributors` is 0 if it is not known."""
+
+    secure_aggregation: bool = False
+    identity_keys: bool = False
+    min_contributors: int = 0
+
+    def lost_in(self, offered: Guarantees) -> str | None:
+        """How `offered` is weaker than these; None if it is not."""
+        if self.secure_aggregation and not offered.secure_aggregation:
+            return "this learner's updates were masked before, and now privacy.secureAggregation is not set"
+        if self.identity_keys and not offered.identity_keys:
+            return "this learner had an identity key before, and was now started without --identity and --peers"
+        if offered.min_contributors < self.min_contributors:
+            return (
+                f"privacy.secureAggregation.minContributors was {self.min_contributors} before, and is now "
+                f"{offered.min_contributors}"
+            )
+        return None
+
+    @classmethod
+    def read(cls, file: Path) -> Guarantees:
+        """No guarantees if the file does not exist. Raises FatalError if it cannot be read."""
+        try:
+            found = cls(**json.loads(files.decoded(file.read_bytes())))
+            return cls(bool(found.secure_aggregation), bool(found.identity_keys), int(found.min_contributors))
+        except (FileNotFoundError, NotADirectoryError):
+            return cls()
+        except (OSError, ValueError, TypeError) as error:
+            raise FatalError(
+                ExitCode.SETTINGS,
+                f"{file} records how this learner's updates were protected, and cannot be read: {error}. Delete it to "
+                "accept the federation's current settings",
+            ) from error
+
+    def write(self, file: Path) -> None:
+        """Raises OSError."""
+        file.parent.mkdir(parents=True, exist_ok=True)
+        files.write_text(file, json.dumps(asdict(self)) + "\n")

@@ -1,0 +1,39 @@
+"""Which round a learner's thread is working on, so that kept state can follow when a round is repeated."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from metisfl.proto.v1 import controller_pb2 as pb
+
+
+@dataclass(frozen=True, eq=False)
+class Moment:
+    """One execution of a task. A repeated task has another Moment with the same values."""
+
+    version: int
+    """The model version that it has received."""
+    training: tuple[int, int] | None
+    """Round and seed, if it trains. The pair increases with each training of a learner, also if protocol Asynchronous
+    asks for several in one round. Unlike task ids, it is the same after a restart, and behind an aggregator."""
+
+
+@dataclass
+class Timeline:
+    """Shared by all state of one learner."""
+
+    earlier_uids: tuple[str, ...] = ()
+    """The federations whose rounds this one continues, newest first."""
+    now: Moment | None = None
+    """None outside of numbered rounds: in the constructor, and if the user calls `train` directly."""
+    _task: pb.Task | None = field(default=None, init=False, repr=False)
+
+    def enter(self, task: pb.Task) -> None:
+        """Call this before the learner's code runs. Calls with the same message object belong to one execution."""
+        if task is self._task:
+            return
+        self._task = task
+        if task.kind == pb.TASK_KIND_EVALUATE:
+            self.now = Moment(task.model_version, None)
+        else:
+            self.now = Moment(task.model_version, (task.round, task.training.seed)) if task.round else None

@@ -1,0 +1,68 @@
+"""A learner refuses terms that protect its updates less than those that it had before."""
+
+import pytest
+
+from metisfl.logs import logger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.terms import Terms
+from tests.unit.secure_aggregation.sessions import identities
+
+LOG = logger("test")
+
+
+def terms(contributors=None, **fields):
+    secure = None if contributors is None else pb.SecureAggregation(min_contributors=contributors)
+    return Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, secure_aggregation=secure, **fields))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("accepted", "refused", "message"),
+    [
+        ([terms(3)], terms(), "masked before"),
+        ([terms(), terms(3)], terms(federation_uid="new"), "masked before"),
+        ([terms(3), terms(evaluator=True)], terms(), "masked before"),
+        ([terms(3), terms(5), terms(0)], terms(4), "was 5 before, and is now 4"),
+    ],
+)
+def test_weaker_terms_are_refused(tmp_path, restarts, accepted, refused, message):
+    running = SitePolicy()
+
+    def join(offered):
+        (SitePolicy(None, tmp_path) if restarts else running).accept(offered, LOG)
+
+    for each in accepted:
+        join(each)
+    with pytest.raises(FatalError, match=message) as raised:
+        join(refused)
+    assert raised.value.code == ExitCode.REFUSED
+
+
+def test_a_restart_without_the_identity_key_is_refused_until_the_record_is_deleted(tmp_path):
+    SitePolicy(identities(3)[0], tmp_path).accept(terms(3), LOG)
+    with pytest.raises(FatalError, match=r"without --identity.*delete privacy\.json"):
+        SitePolicy(None, tmp_path).accept(terms(3), LOG)
+    (tmp_path / "privacy.json").unlink()
+    SitePolicy(None, tmp_path).accept(terms(), LOG)
+
+
+@pytest.mark.parametrize("content", [b"", b"[]", b"\xff\x00", b'{"of_a_later_release": 1}'])
+def test_an_unreadable_record_stops_the_learner(tmp_path, content):
+    (tmp_path / "privacy.json").write_bytes(content)
+    with pytest.raises(FatalError, match="cannot be read"):
+        SitePolicy(None, tmp_path)
+
+
+@pytest.mark.parametrize("announced", [5, 0])
+def test_a_roster_cannot_lower_the_accepted_number_of_contributors(announced):
+    policy = SitePolicy()
+    policy.accept(terms(5), LOG)
+    policy.accept(terms(announced), LOG)
+    masks = policy.protection(terms(announced), 1, LOG)
+    masks.begin("t")
+    with pytest.raises(SecureAggregationError, match=r"sums of 3 updates.*at least 5"):
+        masks.respond(pb.Task(task_id="t", masking=pb.MaskingStep(roster=pb.Roster(min_contributors=3))))
