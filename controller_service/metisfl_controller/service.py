@@ -104,6 +104,7 @@ async def serve(
         adopt=settings.adopt_state,
         keep_versions=federation.spec.controller.keep_versions,
         maker=maker_of_state(aggregation),
+        federation=federation,
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))

@@ -7,6 +7,7 @@ from collections.abc import Callable, Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from metisfl.api.warnings import WarningReason
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -79,6 +80,9 @@ class CommittedState:
         if snapshot.layout is not None:
             self.take_layout(snapshot.layout, snapshot.unsent)
         self.warnings.restore(await self.in_store(self.store.warnings))
+        if self.store.changed_fields:
+            self.warnings.add(WarningReason.SETTINGS_CHANGED, "; ".join(self.store.changed_fields))
+            await self.save_warnings()
         self.version_metrics = await self.in_store(self.store.metrics)
         self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
         if snapshot.latest is not None:

@@ -114,3 +114,9 @@ CREATE TABLE IF NOT EXISTS warnings (
   rounds     INTEGER NOT NULL,
   last_round INTEGER NOT NULL
 );
+
+-- The Federation's fixed fields as JSON: see `metisfl.federation.fixed_fields`.
+CREATE TABLE IF NOT EXISTS fixed_fields (
+  path  TEXT PRIMARY KEY,
+  value TEXT NOT NULL
+);

@@ -22,10 +22,12 @@ import metisfl
 from metisfl.api import WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
+from metisfl.federation import fixed_fields
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
 from metisfl.host.disks import disk_errors
 from metisfl.host.durability import make_directory
 from metisfl.proto.v1 import model_pb2
+from metisfl.spec import Federation
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -62,6 +64,8 @@ class Store:
     it had ended. The state of its aggregation rule is deleted, unless it was created with the same settings, `maker`
     (see `RuleStates`).
 
+    With `federation`, its fixed fields are checked against those of the state, and recorded.
+
     The files of the newest `keep_versions` versions are kept. If this changes, it takes effect with the next commit.
     """
 
@@ -74,6 +78,7 @@ class Store:
         adopt: bool = False,
         keep_versions: int = 3,
         maker: str = "",
+        federation: Federation | None = None,
     ) -> None:
         self.directory = directory
         self.keep_versions = keep_versions
@@ -84,6 +89,8 @@ class Store:
             )
         self.lost: list[int] = []
         """Versions whose files are missing, although this controller did not remove them. Nothing depends on them."""
+        self.changed_fields: list[str] = []
+        """Permitted changes of fixed fields since the last start."""
         try:
             make_directory(directory / "models")
             check_file(directory)
@@ -92,7 +99,7 @@ class Store:
             raise StateError(f"cannot use the state directory {directory}: {error}") from error
         try:
             self._open(maker)
-            self._start(uid, name, adopt)
+            self._start(uid, name, adopt, federation)
             rows = self._database.execute("SELECT uid FROM earlier_uids ORDER BY id DESC")
             self.earlier_uids: list[str] = [earlier for (earlier,) in rows]
             """The federations whose state this one has adopted, newest first."""
@@ -115,7 +122,7 @@ class Store:
         self._history = RoundHistory(self._database)
         self._masked_sums = MaskedSums(self._database, self.directory)
 
-    def _start(self, uid: str, name: str, adopt: bool) -> None:
+    def _start(self, uid: str, name: str, adopt: bool, federation: Federation | None) -> None:
         row = self._one("SELECT uid FROM federation")
         foreign = row is not None and row[0] != uid
         if row is not None and foreign and not adopt:
@@ -124,6 +131,8 @@ class Store:
                 "use an empty directory"
             )
         with self._transaction():
+            if federation is not None:
+                self._record_fixed_fields(federation, adopted=foreign)
             if foreign:
                 self._database.execute("INSERT INTO earlier_uids (uid) SELECT uid FROM federation")
                 self._database.execute(
@@ -156,6 +165,19 @@ class Store:
             self._database.execute(f"DELETE FROM rule_states WHERE version > {last}")
             self._database.execute(f"DELETE FROM versions WHERE version > {last}")
         self._masked_sums.clean()
+
+    def _record_fixed_fields(self, federation: Federation, *, adopted: bool) -> None:
+        stored = fixed_fields.read_fixed_values(self._database)
+        try:
+            if adopted:
+                self.changed_fields = fixed_fields.check_adopted(stored, federation)
+            else:
+                has_model = self._one("SELECT 1 FROM versions") is not None
+                self.changed_fields = fixed_fields.check_resumed(stored, federation, has_model=has_model)
+        except fixed_fields.FixedFieldsError as error:
+            advice = "" if adopted else "; set the earlier values, or use an empty directory"
+            raise StateError(f"cannot continue from {self.directory}: {error}{advice}") from error
+        fixed_fields.write_fixed_values(self._database, fixed_fields.fixed_values(federation))
 
     def close(self) -> None:
         self._database.close()

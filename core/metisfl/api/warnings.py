@@ -25,6 +25,6 @@ class WarningReason(StrEnum):
     DOMINANT_WEIGHT = "DominantWeight"
     """Secure aggregation: one learner had at least 90 % of the weight of a sum, which therefore hardly hides it."""
     SETTINGS_CHANGED = "SettingsChanged"
-    """The federation continues from an archive or a claim whose fixed fields had other values."""
+    """Fixed fields differ from those of the archive or claim that is continued, or changed before version 0."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""

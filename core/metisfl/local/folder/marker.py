@@ -38,8 +38,8 @@ class RunIdentity:
 
 
 def _of_first_release(folder: Path) -> RunIdentity | None:
-    """Release 0.1.0 wrote no marker. A user's own folder may contain a federation.yaml, but not the other files."""
-    if not ((folder / "logs").is_dir() and (folder / "api-token").is_file()):
+    """Release 0.1.0 wrote no marker. A user's own folder may contain a federation.yaml, but no token or history."""
+    if not any((folder / name).is_file() for name in ("api-token", "history.sqlite")):
         return None
     try:
         metadata = load_federation(folder / "federation.yaml").metadata

@@ -15,16 +15,19 @@ from uuid import uuid4
 
 from metisfl.archive import ArchiveError, unpack
 from metisfl.archive.manifest import MODELS
+from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed
 from metisfl.federation.groups import groups_of
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.host.disks import check_room, disk_errors
 from metisfl.host.files import remove_left_overs, write_private, write_text
+from metisfl.local.folder import stored_fields
 from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.local.folder.marker import MARKER, RunIdentity
 from metisfl.spec import Federation
 from metisfl.spec.documents import yaml_text
 from metisfl.tls.pem import PemError
 
+_FEDERATION, _FEDERATION_AS_RUN = "federation.yaml", "federation-as-run.yaml"
 _ANOTHER = "choose another folder with --output"
 
 
@@ -65,9 +68,9 @@ class RunFolder:
     @property
     def federation(self) -> Path:
         """The Federation with overrides applied."""
-        usual = self.root / "federation.yaml"
+        usual = self.root / _FEDERATION
         is_given = self.given is not None and usual.exists() and usual.samefile(self.given)
-        return self.root / "federation-as-run.yaml" if is_given else usual
+        return self.root / _FEDERATION_AS_RUN if is_given else usual
 
     @property
     def endpoints(self) -> Path:
@@ -143,7 +146,7 @@ class RunFolder:
 
         A new run continues from `archive`, if given. If this fails, the folder is left empty. Raises DiskError, and
         RunFolderError if the archive cannot be used, or if the folder contains something else, a finished run, or a run
-        that is not to be resumed.
+        that is not to be resumed or had other fixed fields.
         """
         uid = self._uid_to_resume(federation) if resume else self._new_uid()
         try:
@@ -159,7 +162,7 @@ class RunFolder:
             where = error.filename or self.root
             hint = "" if str(where) == str(archive) else f"; {_ANOTHER}"
             raise RunFolderError(f"{where} cannot be used: {error.strerror}{hint}") from error
-        except ArchiveError as error:
+        except (ArchiveError, FixedFieldsError) as error:
             raise RunFolderError(f"{archive} cannot be continued: {error}") from error
         except PemError as error:
             raise RunFolderError(f"{self.certificates.root}: {error}; {_ANOTHER}") from error
@@ -201,7 +204,9 @@ class RunFolder:
 
     def _restore(self, archive: BinaryIO, federation: Federation) -> None:
         """Unpack the state and the partition plan."""
-        plan = unpack(archive, self.root).plan.extended(federation.spec.training_groups)
+        manifest = unpack(archive, self.root)
+        check_adopted(stored_fields.in_history(self.history, manifest.uid), federation)
+        plan = manifest.plan.extended(federation.spec.training_groups)
         write_text(self.plan, json.dumps(plan.for_controller()))
 
     def _clear(self) -> None:
@@ -244,7 +249,20 @@ class RunFolder:
             raise RunFolderError(
                 f"{self.root} contains a run of federation '{run.federation}', not of '{federation.metadata.name}'"
             )
+        self._check_fixed_fields(federation, run.uid)
         return run.uid
+
+    def _check_fixed_fields(self, federation: Federation, uid: str) -> None:
+        stored = stored_fields.in_history(self.history, uid) or stored_fields.in_files(
+            self.root / _FEDERATION_AS_RUN, self.root / _FEDERATION
+        )
+        try:
+            check_resumed(stored, federation, has_model=any((self.root / MODELS).glob("v*.safetensors")))
+        except FixedFieldsError as error:
+            advice = f"use the file and the overrides (--set) that it was started with, or {_ANOTHER}"
+            if federation.spec.parent is not None:
+                advice = "start the group as before, or delete this folder to let it continue without masks"
+            raise RunFolderError(f"the run in {self.root} cannot be resumed: {error}; {advice}") from error
 
     def _is_final(self) -> bool:
         try:

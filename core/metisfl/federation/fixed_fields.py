@@ -1,0 +1,113 @@
+"""Compares a Federation's fixed fields with those of the stored state that it continues from.
+
+In a cluster, the API server keeps these fields from changing. Files and options have no such guard, so the history
+records the values. Otherwise, a forgotten `--set` could turn secure aggregation off in the middle of a run.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
+from typing import Any, TypeAlias
+from urllib.parse import urlsplit
+
+from metisfl.spec import Federation
+from metisfl.spec.constraints import FIXED
+from metisfl.spec.privacy import PrivacySpec
+
+FixedValues: TypeAlias = Mapping[str, Any]
+"""JSON values by their path below `spec`."""
+
+_WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")
+
+
+class FixedFieldsError(Exception):
+    """The federation must not continue from the stored state. The message names the fields and their values."""
+
+
+def fixed_values(federation: Federation) -> FixedValues:
+    """The fixed fields on which training depends, with defaults."""
+    spec = federation.spec.model_dump(mode="json", by_alias=True)
+    spec["privacy"] = spec["privacy"] or PrivacySpec().model_dump(by_alias=True)
+    # Only the names of files, because folders can move, and URLs can have signatures, which are secret and expire.
+    initial = spec["initialModel"]
+    initial["file"] = initial["file"] and PurePosixPath(initial["file"]).name
+    initial["url"] = initial["url"] and PurePosixPath(urlsplit(initial["url"]).path).name
+    return {
+        ".".join(path): value
+        for fixed in FIXED
+        if fixed.field not in _WITHOUT_EFFECT_ON_TRAINING
+        for path, value in _values_at(spec, (*fixed.path[1:], fixed.field))
+    }
+
+
+def check_resumed(stored: FixedValues, federation: Federation, *, has_model: bool) -> list[str]:
+    """The same federation starts again. Returns the changes to warn of. Raises FixedFieldsError.
+
+    Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
+    group are derived from its parent's, and follow them. Neither may lose secure aggregation.
+    """
+    changes = list(_changes(stored, fixed_values(federation)))
+    derived = federation.spec.parent is not None
+    if _loses_masks(stored, federation) or (changes and has_model and not derived):
+        raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
+    return [] if derived else changes
+
+
+def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
+    """Another federation continues from an archive or a claim, and may choose other values. Returns the changes to warn
+    of. Raises FixedFieldsError if it would lose secure aggregation."""
+    if _loses_masks(stored, federation):
+        raise FixedFieldsError(
+            "it was trained with privacy.secureAggregation, which this federation does not set: set it, or, to train "
+            "without masks, start a new federation with the model as its initialModel"
+        )
+    relevant = {path: value for path, value in stored.items() if path != "initialModel"}
+    return list(_changes(relevant, fixed_values(federation)))
+
+
+def read_fixed_values(history: sqlite3.Connection) -> FixedValues:
+    """Empty for a history of a release that did not record them. Raises sqlite3.Error and ValueError."""
+    if history.execute("SELECT 1 FROM sqlite_master WHERE name = 'fixed_fields'").fetchone() is None:
+        return {}
+    return {path: json.loads(str(value)) for path, value in history.execute("SELECT path, value FROM fixed_fields")}
+
+
+def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None:
+    """Replace the recorded values, in the caller's transaction."""
+    history.execute("DELETE FROM fixed_fields")
+    rows = [(path, json.dumps(value)) for path, value in values.items()]
+    history.executemany("INSERT INTO fixed_fields (path, value) VALUES (?, ?)", rows)
+
+
+def _loses_masks(stored: FixedValues, federation: Federation) -> bool:
+    privacy = stored.get("privacy")
+    had_masks = isinstance(privacy, dict) and privacy.get("secureAggregation") is not None
+    return had_masks and federation.spec.secure_aggregation is None
+
+
+def _values_at(value: Any, rest: tuple[str, ...], path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
+    """The values at a path of `Fixed`. Entries of lists are identified by their names."""
+    if not rest:
+        yield path, value
+    elif rest[0].endswith("[]"):
+        key = rest[0].removesuffix("[]")
+        for entry in value[key]:
+            yield from _values_at(entry, rest[1:], (*path, key, entry["name"]))
+    else:
+        yield from _values_at((value or {}).get(rest[0]), rest[1:], (*path, rest[0]))
+
+
+def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[str]:
+    """Keys on only one side are no change: they belong to added or removed groups, or to another release."""
+    for key in filter(old.__contains__, new):
+        if isinstance(old[key], dict) and isinstance(new[key], dict):
+            yield from _changes(old[key], new[key], f"{prefix}{key}.")
+        elif old[key] != new[key]:
+            yield f"{prefix}{key} was {_shown(old[key])} and is now {_shown(new[key])}"
+
+
+def _shown(value: object) -> str:
+    return "not set" if value is None else json.dumps(value, ensure_ascii=False)

@@ -1,0 +1,30 @@
+"""The fixed fields of the run in a folder.
+
+The controller checks them, too. Reading them first lets a command refuse before it has changed the folder.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+from metisfl.federation.fixed_fields import FixedValues, fixed_values, read_fixed_values
+from metisfl.spec import SpecError, load_federation
+
+
+def in_history(history: Path, uid: str) -> FixedValues:
+    """What the controller of this federation has recorded; empty if nothing. The controller reports damage."""
+    uri = f"{history.absolute().as_uri()}?mode=ro"
+    with suppress(sqlite3.Error, ValueError), closing(sqlite3.connect(uri, uri=True)) as database:
+        if database.execute("SELECT 1 FROM federation WHERE uid = ?", (uid,)).fetchone():
+            return read_fixed_values(database)
+    return {}
+
+
+def in_files(*files: Path) -> FixedValues:
+    """Those of the first valid Federation file, for runs whose controller has recorded nothing."""
+    for file in files:
+        with suppress(OSError, SpecError):
+            return fixed_values(load_federation(file))
+    return {}

@@ -1,0 +1,127 @@
+"""Fixed fields keep their values when a run is resumed, a controller starts again, or an archive is continued."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+
+import pytest
+
+import metisfl
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.local.folder.marker import MARKER
+from metisfl.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl.spec import parse_federation
+from metisfl_controller.state.export import export
+from metisfl_controller.state.records import StateError
+from metisfl_controller.state.store import Store
+from tests.integration.in_process import federation as document
+from tests.unit.controller.state.test_store import LAYOUT, model
+
+MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
+MEDIAN = {"aggregation": {"rule": "Median"}}
+CHANGES = [
+    (MASKS, "privacy.secureAggregation was .*Masks.* and is now not set"),
+    (MEDIAN, 'aggregation.rule was "Median" and is now "FedAvg"'),
+    ({"transport": {"codec": "Int8"}}, "transport.codec was"),
+    ({"protocol": {"type": "Asynchronous"}}, "protocol.type was"),
+    ({"learner": {"entrypoint": "other:Class"}}, "learner.entrypoint was"),
+    ({"learnerGroups": [{"name": "site", "aggregator": {"learners": 2}}]}, "learnerGroups.site.aggregator was"),
+]
+
+
+def federation(**spec):
+    return parse_federation(document(3, 5, **spec))
+
+
+def started(root, spec, *, recorded=True, has_model=True):
+    """The folder and uid of an interrupted run. Without `recorded`, as earlier releases left it."""
+    folder, first = RunFolder(root), federation(**spec)
+    uid = folder.prepare(first, resume=False)
+    with closing(Store(root, uid, "test", federation=first if recorded else None)) as store:
+        if has_model:
+            store.commit_initial(LAYOUT, model())
+    return folder, uid
+
+
+def changed_fields(folder, uid, spec):
+    with closing(Store(folder.root, uid, "test", adopt=True, federation=federation(**spec))) as store:
+        return store.changed_fields
+
+
+@pytest.mark.parametrize("recorded", [True, False])
+@pytest.mark.parametrize(("spec", "message"), CHANGES)
+def test_resuming_with_other_fixed_fields_is_refused_and_changes_nothing(tmp_path, spec, message, recorded):
+    folder, uid = started(tmp_path, spec, recorded=recorded)
+    before = folder.federation.read_bytes()
+    with pytest.raises(RunFolderError, match=message):
+        folder.prepare(federation(), resume=True)
+    assert folder.federation.read_bytes() == before
+    assert folder.prepare(federation(**spec, termination={"maxRounds": 9}), resume=True) == uid
+
+
+@pytest.mark.parametrize(("spec", "message"), CHANGES)
+def test_a_controller_refuses_a_state_with_other_fixed_fields(tmp_path, spec, message):
+    folder, uid = started(tmp_path, spec)
+    with pytest.raises(StateError, match=message):
+        changed_fields(folder, uid, {})
+    assert changed_fields(folder, uid, spec) == []
+
+
+def test_python_refuses_to_resume_without_masks_also_if_the_stored_file_is_gone(tmp_path):
+    folder, _ = started(tmp_path, MASKS)
+    folder.federation.unlink()
+    with pytest.raises(metisfl.RunError, match="secureAggregation was"):
+        metisfl.run(document(3, 5), output=tmp_path, resume=True)
+
+
+def test_before_version_0_fields_can_be_corrected_but_masks_stay(tmp_path):
+    folder, uid = started(tmp_path, {**MASKS, "learner": {"entrypoint": "typo:Class"}}, has_model=False)
+    with pytest.raises(RunFolderError, match="secureAggregation was"):
+        folder.prepare(federation(), resume=True)
+    folder.prepare(federation(**MASKS), resume=True)
+    assert changed_fields(folder, uid, MASKS) == ['learner.entrypoint was "typo:Class" and is now "any:Class"']
+
+
+def test_a_group_may_gain_masks_but_not_lose_them(tmp_path):
+    group = {"parent": {"federation": "root", "group": "north"}, "termination": {}}
+    folder, uid = started(tmp_path, group)
+    folder.prepare(federation(**group, **MASKS), resume=True)
+    assert changed_fields(folder, uid, group | MASKS) == []
+    with pytest.raises(RunFolderError, match="start the group as before"):
+        folder.prepare(federation(**group), resume=True)
+
+
+def test_the_signature_of_a_url_is_not_recorded_and_may_change(tmp_path):
+    def signed(signature):
+        return {"initialModel": {"from": "Url", "url": f"https://example.org/m?s={signature}", "sha256": "a" * 64}}
+
+    folder, uid = started(tmp_path, signed("first-secret"))
+    assert b"first-secret" not in folder.history.read_bytes()
+    assert changed_fields(folder, uid, signed("second")) == []
+
+
+def test_an_archive_or_claim_with_masks_is_not_continued_without_them(tmp_path):
+    first, uid = started(tmp_path / "first", MASKS)
+    archive, second = tmp_path / "first.tar", RunFolder(tmp_path / "second")
+    with closing(Store(first.root, uid, "test")) as store:
+        archive.write_bytes(b"".join(export(store, "test", uid, PartitionPlan.of(federation().spec)).content()))
+    with pytest.raises(RunFolderError, match="it was trained with privacy"):
+        second.prepare(federation(), resume=False, archive=archive)
+    with pytest.raises(StateError, match="it was trained with privacy"):
+        changed_fields(first, "another", {})
+    assert changed_fields(second, second.prepare(federation(**MASKS), resume=False, archive=archive), MASKS) == []
+
+
+def test_another_federation_may_continue_with_another_rule(tmp_path):
+    folder, _ = started(tmp_path, MEDIAN)
+    assert changed_fields(folder, "another", {}) == ['aggregation.rule was "Median" and is now "FedAvg"']
+
+
+@pytest.mark.parametrize("deleted", [[], ["api-token"]])
+def test_a_run_of_the_first_release_resumes_without_its_logs(tmp_path, deleted):
+    folder, uid = started(tmp_path, {}, recorded=False)
+    shutil.rmtree(folder.logs)
+    for name in (MARKER, *deleted):
+        (tmp_path / name).unlink()
+    assert folder.prepare(federation(), resume=True) == uid
