@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -62,6 +62,10 @@ class WholeLearners:
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
+
+
+def _log_warning(reason: str, message: str, *, private: str = "") -> None:
+    logs.logger("bench").warning("%s", message)
 
 
 class _Masker(Masks):
@@ -156,7 +160,6 @@ class _Learner:
     _is_lost: bool = False
     """In this round."""
     _leaving: bool = False
-    _log: logs.ContextLogger = field(default_factory=lambda: logs.logger("bench"))
 
     async def live(self) -> None:
         """From Join to STOP, with a new Join after leaving."""
@@ -179,7 +182,7 @@ class _Learner:
         self._lease, self._leaving = terms.lease.id, False
         self._encoder = UpdateEncoder(Transport.of(terms), self.layout, Stores())
         if terms.HasField("secure_aggregation"):
-            self._masker = _Masker(terms.secure_aggregation, 1, self._log)
+            self._masker = _Masker(terms.secure_aggregation, 1, _log_warning)
         stream = self.client.tasks()
         ready = pb.Ready(
             lease_id=self._lease,

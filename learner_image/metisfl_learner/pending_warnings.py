@@ -24,6 +24,10 @@ class PendingWarning:
     round: int
     member: str = ""
     rounds: int = 0
+    withdrawn: bool = False
+
+
+_TOO_MANY = PendingWarning("TooManyWarnings", "there are further warnings; see the logs at this site", 0)
 
 
 class PendingWarnings:
@@ -38,13 +42,15 @@ class PendingWarnings:
         """The round of the learner's latest training task."""
         self._latest: dict[tuple[str, str], PendingWarning] = {}
 
-    def add(self, reason: str, message: str, *, member: str = "", rounds: int = 0) -> bool:
+    def add(self, reason: str, message: str, *, member: str = "", rounds: int = 0, withdrawn: bool = False) -> bool:
         """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase."""
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
         before = self._latest.get((reason, member))
-        if before is not None or len(self._latest) < MAX_WARNINGS_PER_LEARNER:
-            self._latest[reason, member] = PendingWarning(reason, message, self.round, member, rounds)
+        if before is None and len(self._latest) >= MAX_WARNINGS_PER_LEARNER - 1:
+            self._latest[_TOO_MANY.reason, ""] = _TOO_MANY
+        else:
+            self._latest[reason, member] = PendingWarning(reason, message, self.round, member, rounds, withdrawn)
         return before is None or before.message != message
 
     @property

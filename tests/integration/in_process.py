@@ -85,6 +85,7 @@ async def learn(
     group: str = "site",
     capabilities: Collection[int] | None = None,
     identities: Identities | None = None,
+    **sharing: bool,
 ) -> None:
     """One learner until STOP. Its state is in `folder`/ORDINAL. `capabilities`: by default those of today."""
     log = logger("learner")
@@ -113,5 +114,5 @@ async def learn(
             compressions=supported_compressions(),
             capabilities=pb.Capability.values() if capabilities is None else capabilities,
         )
-        session = Session(client, request, make, Worker(), SECONDS, log, policy=SitePolicy(identities))
+        session = Session(client, request, make, Worker(), SECONDS, log, policy=SitePolicy(identities), **sharing)
         await asyncio.wait_for(session.run(), SECONDS)

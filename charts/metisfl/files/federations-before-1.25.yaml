@@ -1528,8 +1528,7 @@ spec:
                       clippingRange:
                         default: '8'
                         description: 'Largest change of a parameter in one round. Larger changes are clipped to it, with a
-                          warning in the learner''s log. Masked values are integers: with a range of 8 and 50 learners, their
-                          mean is exact to 0.0000002.'
+                          warning. Masked values are integers: with a range of 8 and 50 learners, their mean is exact to 0.0000002.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string

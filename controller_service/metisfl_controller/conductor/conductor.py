@@ -28,6 +28,7 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
 from metisfl_controller.conductor.gauges import update_gauges
+from metisfl_controller.conductor.monitor import Monitor
 from metisfl_controller.conductor.requested_round import RequestedRound
 from metisfl_controller.conductor.round_requests import RoundRequests
 from metisfl_controller.conductor.serving import Serving
@@ -103,6 +104,7 @@ class Conductor:
         self._background = Background()
         self.transport = committed.transport
         self.committed = committed
+        self.monitor = Monitor(federation.spec, registry, committed)
         self.connections = Connections(
             registry,
             self.committed,
@@ -226,6 +228,8 @@ class Conductor:
                 raise self.uploads.failure
             self.connections.end_expired()
             self._handle(m.Tick())
+            if self.committed.warnings.has_new_entries:
+                self._background.start(self.committed.save_warnings())
             update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
 
     async def close(self) -> None:
@@ -234,6 +238,7 @@ class Conductor:
         if self._given_model is not None:
             self._given_model.cancel()
         self.validator.close()
+        self._background.start(self.committed.save_warnings())
         await self._background.finish(CLOSE_SECONDS)
         if self.update_writer is not None:
             await self.update_writer.close(CLOSE_SECONDS)
@@ -293,6 +298,7 @@ class Conductor:
     # ---- the machine
 
     def _handle(self, event: m.Event) -> None:
+        self.monitor.observe(event)
         before = self.machine.phase, self.machine.version
         for command in self.machine.handle(event, self.clock()):
             self._execute(command)
@@ -389,6 +395,7 @@ class Conductor:
         keep, closed_at = self.machine.versions, self.clock()
         failure = await self.summation.before_finish(command)
         self._handle(failure or await self._versions.commit(command, keep, closed_at))
+        self.monitor.after_round(command)
         self.delivery.notify()
 
     async def _record_metrics(self, known: m.RecordMetrics) -> None:
@@ -408,6 +415,7 @@ class Conductor:
         if not command.complete and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
         outcome = Outcome(state, command.reason, message, self.clock(), published)
+        self.monitor.before_end(command)
         self.delivering = True
         await self.committed.record_outcome(outcome)
         await self.delivery.finish()

@@ -27,6 +27,10 @@ class ServedVersions:
     """By version, with the newest last."""
     _on_disk: dict[int, asyncio.Future[GlobalModel | None]] = field(default_factory=dict)
 
+    @property
+    def newest(self) -> GlobalModel | None:
+        return next(reversed(self._in_memory.values()), None)
+
     def add(self, model: GlobalModel) -> None:
         """Add a version that is newer than all others."""
         self._in_memory[model.version] = model

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
+from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
 from metisfl.wire.codecs import CodecError, Encoding
 from metisfl.wire.layout import Buffer, Layout, LayoutError
@@ -29,6 +30,7 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_given_model
 from metisfl_controller.state.records import RoundRecord, StateError
 from metisfl_controller.transfers.admission import Use
+from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.uploads import Upload, Uploads
 
 
@@ -246,6 +248,7 @@ class Versions:
         except CodecError as error:
             await writing
             return m.AggregationFailed(f"round {command.number}: {error}")
+        await self._warn_if_unchanged(version.travelling)
         stored, state = await writing
         ended_at = self.clock()
         sent, received = self._bytes_at_begin
@@ -271,6 +274,15 @@ class Versions:
         self.serving.begin(stored, version, keep_base=rule.needs_base)
         self._log_round(record)
         return m.Committed(command.number)
+
+    async def _warn_if_unchanged(self, new: GlobalModel) -> None:
+        previous = self.serving.served.newest
+        if previous is not None and await new.has_weights_of(previous):
+            self.committed.warnings.add(
+                WarningReason.MODEL_UNCHANGED,
+                "training did not change the model; check the learning rate, and that train() returns the new weights",
+                round=new.version,
+            )
 
     def _contributed(self, tasks: Iterable[TaskId]) -> dict[str, TrainingReport]:
         """The training report of each learner, for one task or several."""

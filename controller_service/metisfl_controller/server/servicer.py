@@ -140,6 +140,7 @@ class Servicer:
         stream.outbox.put_nowait(end)
 
     def _handle(self, learner: Learner, message: pb.LearnerMessage) -> None:
+        self._conductor.monitor.reported(learner.id, message.warnings)
         match message.WhichOneof("message"):
             case "heartbeat":
                 self._conductor.connections.heartbeat(learner, message.heartbeat)

@@ -75,6 +75,15 @@ class GlobalModel(Download):
         header = pb.DownloadHeader(model_version=version, sections=sections.announce())
         super().__init__(f"model version {version}", header, contents, packer)
 
+    async def has_weights_of(self, other: GlobalModel) -> bool:
+        """Whether learners receive the same weights from both versions. It compares the checksums of chunks up to the
+        first difference, which is usually in the first chunk."""
+        others = other._chunks[0].stream(0)
+        async for chunk in self._chunks[0].stream(0):
+            if chunk.checksum != (await anext(others)).checksum:
+                return False
+        return True
+
 
 def frozen_download(path: Path, nbytes: int) -> Download:
     """The file with the frozen tensors. It is read from disk for each learner. Raises OSError or ValueError."""

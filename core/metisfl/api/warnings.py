@@ -24,6 +24,8 @@ class WarningReason(StrEnum):
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"
     """Secure aggregation: one learner had at least 90 % of the weight of a sum, which therefore hardly hides it."""
+    WRONG_SHARE = "WrongShare"
+    """Secure aggregation: a learner sent a wrong share, which was left out."""
     SETTINGS_CHANGED = "SettingsChanged"
     """Fixed fields differ from those of the archive or claim that is continued, or changed before version 0."""
     TOO_MANY_WARNINGS = "TooManyWarnings"

@@ -36,8 +36,8 @@ class SecureAggregationSpec(SpecModel):
     least k + 2: whoever knows all updates in a sum but one can compute the last one."""
 
     clipping_range: PositiveDecimalString = "8"
-    """Largest change of a parameter in one round. Larger changes are clipped to it, with a warning in the learner's
-    log. Masked values are integers: with a range of 8 and 50 learners, their mean is exact to 0.0000002."""
+    """Largest change of a parameter in one round. Larger changes are clipped to it, with a warning.
+    Masked values are integers: with a range of 8 and 50 learners, their mean is exact to 0.0000002."""
 
 
 class PrivacySpec(SpecModel):

@@ -12,7 +12,6 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities
@@ -23,6 +22,7 @@ from metisfl.secure_aggregation.weights import accumulated_steps, relative_weigh
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.masked import masked_parts, masked_values
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Content, UpdateEncoder
@@ -49,13 +49,13 @@ class Masks(Protection):
     """Masks the results of one learner."""
 
     def __init__(
-        self, terms: pb.SecureAggregation, threads: int, log: ContextLogger, identities: Identities | None = None
+        self, terms: pb.SecureAggregation, threads: int, warn: Warn, identities: Identities | None = None
     ) -> None:
         """`identities`: if this learner knows the others' identity keys."""
         self._terms = terms
         self._identities = identities
         self._threads = threads
-        self._log = log
+        self._warn = warn
         self._session: _Session | None = None
 
     def begin(self, task_id: str) -> pb.LearnerMessage:
@@ -150,12 +150,11 @@ class Masks(Protection):
         for segment, part in masked_parts(layout):
             clipped += quantisation.quantise(segment.of(update), weight, vector[part], result.content.scale)
         if clipped:
-            self._log.warning(
-                "%d of %d values changed by more than %g and were clipped; to change that, set "
-                "privacy.secureAggregation.clippingRange",
-                clipped,
-                len(vector),
-                self._terms.clipping_range,
+            self._warn(
+                "ValuesClipped",
+                f"values that changed by more than {self._terms.clipping_range:g} were clipped; lower the learning "
+                "rate, or use a larger privacy.secureAggregation.clippingRange",
+                private=f"{clipped} of {len(vector)} values",
             )
         session.secrets.mask(vector, self._threads)
         return Content.of(pb.UPLOAD_KIND_UPDATE, encoder.uploads, section)

@@ -12,6 +12,7 @@ from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import IDENTITY_KEYS, Need
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
 from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.protection import Clear, Protection
@@ -62,14 +63,14 @@ class SitePolicy:
         first = self._untrained.setdefault(prepared.description.layout.digest, prepared.untrained)
         return replace(prepared, untrained=first)
 
-    def protection(self, terms: Terms, threads: int, log: ContextLogger) -> Protection:
+    def protection(self, terms: Terms, threads: int, log: ContextLogger, warn: Warn) -> Protection:
         """A new protection for accepted terms."""
         if terms.evaluator or terms.secure_aggregation is None:
             return Clear()
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         required = copy(terms.secure_aggregation)
         required.min_contributors = self._guarantees.min_contributors
-        return Masks(required, threads, log, self._identities)
+        return Masks(required, threads, warn, self._identities)
 
     def _offered(self, terms: Terms) -> Guarantees:
         if terms.secure_aggregation is None:

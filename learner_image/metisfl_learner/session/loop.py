@@ -20,11 +20,13 @@ from metisfl_learner.connection.client import ControllerClient, StreamClosedErro
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.task_runner import TaskRunner
 from metisfl_learner.session.task_tracker import Stop
+from metisfl_learner.session.warnings import WarningSender
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.worker import Worker
@@ -91,6 +93,7 @@ class Session:
         self._share_errors = share_errors
         self._share_metrics = share_metrics
         self._outbox = Outbox()
+        self._warnings = PendingWarnings()
         self._retries = Retries(give_up_after=connect_deadline_seconds)
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
@@ -147,12 +150,13 @@ class Session:
         prepared = self._policy.with_first_weights(await self._set_up(terms))
         _require(prepared.needs, response)
         self._watch.patience_seconds = prepared.cancel_seconds
+        self._warnings = prepared.context.warnings
         return TaskRunner(
             group,
             self._client,
             self._worker,
             prepared,
-            self._policy.protection(terms, prepared.threads, self._log),
+            self._policy.protection(terms, prepared.threads, self._log, prepared.context.warn),
             self.lease,
             self._outbox,
             self._watch,
@@ -221,6 +225,8 @@ class Session:
             answered.set()
             self._retries.contact()
             self._served = True
+            if task.kind == pb.TASK_KIND_TRAIN:
+                self._warnings.round = task.round
             for action in (actions := runner.tracker.receive(task)):
                 if isinstance(action, Stop):
                     return action.reason
@@ -235,9 +241,10 @@ class Session:
                 await answered.wait()
         for unacknowledged in runner.unacknowledged():
             self._outbox.put(unacknowledged)
+        warnings = WarningSender(self._warnings, share_text=self._share_errors)
         while True:
             message = await self._outbox.get(max(lease.heartbeat_seconds, 1))
-            await stream.send(message or runner.heartbeat())
+            await stream.send(warnings.attach(message or runner.heartbeat()))
             if message is not None:
                 self._outbox.done()
 

@@ -50,6 +50,7 @@ class PreparedLearner:
     """A learner that is ready for tasks."""
 
     learner: Learner
+    context: LearnerContext
     description: Description
     encoder_for: Callable[[Layout], UpdateEncoder]
     cancel_seconds: float
@@ -171,6 +172,7 @@ def prepare(
         _call("a first try with a few examples", learner.check_one_batch)
         prepared = PreparedLearner(
             learner,
+            context,
             description,
             lambda layout: UpdateEncoder(transport, layout, _stores(context, layout)),
             context.cancel_seconds,

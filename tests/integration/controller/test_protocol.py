@@ -498,6 +498,8 @@ async def test_an_update_with_nan_is_refused_and_named(training: Any) -> None:
         assert (receipt.outcome, receipt.message) == (pb.OUTCOME_REJECTED, "tensor 'w' holds NaN or infinity")
         learner = (await table.status())["learners"][0]
         assert learner["message"] == "update refused: tensor 'w' holds NaN or infinity"
+        (warning,) = (await table.status())["warnings"]
+        assert (warning["reason"], warning["learner"], warning["message"]) == ("UpdateRefused", "a-0", receipt.message)
         # Not asked for again in this round, and not waited for.
         assert (await bad.upload(task)).outcome == pb.OUTCOME_LATE
         await good.delivers(other)

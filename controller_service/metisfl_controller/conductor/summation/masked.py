@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.weights import relative_weight
@@ -18,6 +20,9 @@ from metisfl_controller.conductor.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.state.committed import CommittedState
+
+DOMINANT_FRACTION = 0.9
+"""From this fraction of a sum's weight on, the other updates hardly hide a learner's own."""
 
 
 async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.SumDiscarded | None:
@@ -99,9 +104,26 @@ class MaskedSummation:
         remaining = await asyncio.to_thread(command.unmasking.masks)
         for position in sorted(command.unmasking.wrong):
             learner = masked.tasks[position].learner
-            self._versions.log.warning("a wrong share was left out; check this learner", extra={"learner": learner})
+            message = "a wrong share was left out; check this learner"
+            self._committed.warnings.add(
+                WarningReason.WRONG_SHARE, message, learner=learner, round=masked.commit.number
+            )
         contributions = [
             Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
             for report in masked.reports.values()
         ]
         await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions))
+        self._warn_of_dominant_weight(masked, contributions)
+
+    def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:
+        # FedNova also divides updates by their steps, but that only makes their sizes comparable.
+        weights = [each.weight for each in contributions]
+        largest, learner = max(zip(weights, (task.learner for task in masked.reports), strict=True))
+        if (fraction := largest / sum(weights)) >= DOMINANT_FRACTION:
+            self._committed.warnings.add(
+                WarningReason.DOMINANT_WEIGHT,
+                f"this learner has {100 * fraction:.5g} % of the weight of the masked sum, so the sum reveals most of "
+                "its update; add learners of its size, or use aggregation.weighting: Participants",
+                learner=learner,
+                round=masked.commit.number,
+            )

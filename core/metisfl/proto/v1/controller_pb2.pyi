@@ -545,6 +545,7 @@ class LearnerWarning(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
     ROUNDS_FIELD_NUMBER: _builtins.int
+    WITHDRAWN_FIELD_NUMBER: _builtins.int
     reason: _builtins.str
     """CamelCase."""
     message: _builtins.str
@@ -556,6 +557,8 @@ class LearnerWarning(_message.Message):
     occurred.
     """
     rounds: _builtins.int
+    withdrawn: _builtins.bool
+    """From aggregators: the warning about this member is no longer true."""
     def __init__(
         self,
         *,
@@ -564,10 +567,11 @@ class LearnerWarning(_message.Message):
         round: _builtins.int = ...,
         member: _builtins.str = ...,
         rounds: _builtins.int = ...,
+        withdrawn: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["member", b"member", "message", b"message", "reason", b"reason", "round", b"round", "rounds", b"rounds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member", b"member", "message", b"message", "reason", b"reason", "round", b"round", "rounds", b"rounds", "withdrawn", b"withdrawn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
-from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.masks import apply_masks
@@ -55,7 +55,7 @@ class Site:
         moved = {name: (ARRAYS[name] + change).astype(ARRAYS[name].dtype) for name, change in changes(number).items()}
         content = encoder.trained(f"t-{number}", LAYOUT.pack(moved), BASE)
         report = pb.TrainingReport(examples=examples, batches=batches)
-        masker = Masks(pb.SecureAggregation(clipping_range=RANGE, **terms), 1, logger("test"))
+        masker = Masks(pb.SecureAggregation(clipping_range=RANGE, **terms), 1, Mock())
         return cls(number, masker, encoder, Result(f"t-{number}", 0, 1, content, report))
 
     def respond(self, **step: Any) -> pb.MaskingReply | None:
@@ -148,7 +148,7 @@ async def test_learners_with_identity_keys_confirm_the_training_that_they_masked
     usual = pb.Task(training=pb.Training(learning_rate=0.1)), BASE
     other = {"nothing": usual, "model": (usual[0], LAYOUT.allocate()), "learning rate": (pb.Task(), BASE)}[differs]
     for site, own, told in zip(sites, identities(3), (usual, other, other), strict=True):
-        site.masker = Masks(pb.SecureAggregation(clipping_range=RANGE), 1, logger("test"), own)
+        site.masker = Masks(pb.SecureAggregation(clipping_range=RANGE), 1, Mock(), own)
         site.result = replace(site.result, trained_from=await site.masker.describe_training(*told, LAYOUT))
         await site.masker.describe_training(*usual, LAYOUT)
     exchange(sites)

@@ -1,5 +1,7 @@
 """A learner refuses terms that protect its updates less than those that it had before."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from metisfl.logs import logger
@@ -62,7 +64,7 @@ def test_a_roster_cannot_lower_the_accepted_number_of_contributors(announced):
     policy = SitePolicy()
     policy.accept(terms(5), LOG)
     policy.accept(terms(announced), LOG)
-    masks = policy.protection(terms(announced), 1, LOG)
+    masks = policy.protection(terms(announced), 1, LOG, Mock())
     masks.begin("t")
     with pytest.raises(SecureAggregationError, match=r"sums of 3 updates.*at least 5"):
         masks.respond(pb.Task(task_id="t", masking=pb.MaskingStep(roster=pb.Roster(min_contributors=3))))

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 from metisfl.federation.terms import secure_aggregation_of, transport_of
-from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.masks import Mask
@@ -72,7 +72,7 @@ def largest(spec: Any) -> int:
 async def masked_uploads(spec: Any, lost: set[int]) -> tuple[list[Buffer], list[Mask]]:
     """What the learners send that are not lost, and what removes the masks from the sum."""
     encoder = UpdateEncoder(transport_of(spec), LAYOUT, Stores())
-    maskers = [Masks(secure_aggregation_of(spec), 2, logger("test")) for _ in LEARNERS]
+    maskers = [Masks(secure_aggregation_of(spec), 2, Mock()) for _ in LEARNERS]
     keys = [masker.begin("t").masking.keys for masker in maskers]
     shares = []
     for position, masker in enumerate(maskers):
@@ -203,7 +203,7 @@ def test_a_learner_without_the_keys_masks_nothing() -> None:
     """Such as one that was restarted."""
     spec = spec_of()
     encoder = UpdateEncoder(MASKED, LAYOUT, Stores())
-    masker = Masks(secure_aggregation_of(spec), 1, logger("test"))
+    masker = Masks(secure_aggregation_of(spec), 1, Mock())
     with pytest.raises(SecureAggregationError, match="keys are gone"):
         masker.respond(pb.Task(task_id="t", masking=pb.MaskingStep(contributors=pb.Contributors(positions=[0, 1, 2]))))
     result = Result("t", 0, 1, encoder.trained("t", TRAINED[0].copy(), BASE), pb.TrainingReport(examples=10, batches=1))

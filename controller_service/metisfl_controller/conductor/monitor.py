@@ -1,0 +1,120 @@
+"""Adds warnings about learners and about the end of a run to the federation's list."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import FederationSpec
+from metisfl.spec.protocol import ProtocolType
+from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.tasks import Kind
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.registry import Registry
+
+MISSED_ROUNDS = 3
+"""Number of rounds after which a learner without a contribution is reported. With a quorum, a few are normal."""
+
+_MEMBER = r"[a-z0-9/-]{0,200}"
+_NOT_SHARED = "see this site's log; the text is only sent with --share-errors"
+_DEFAULT_MESSAGES: dict[str, str] = {
+    WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange"
+}
+
+
+class Monitor:
+    """Observes a run, and has no effect on it."""
+
+    def __init__(self, spec: FederationSpec, registry: Registry, committed: CommittedState) -> None:
+        self._registry = registry
+        self._committed = committed
+        self._warnings = committed.warnings
+        self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
+        self._is_group = spec.parent is not None
+
+    def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning]) -> None:
+        """Warnings that a learner has sent. Malformed ones are ignored."""
+        for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
+            if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
+                continue
+            subject = f"{learner}/{warning.member}" if warning.member else learner
+            if not warning.withdrawn:
+                message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
+                rounds = warning.rounds if warning.member or warning.rounds else None
+                self._warnings.add(warning.reason, message, learner=subject, round=warning.round, rounds=rounds)
+            elif warning.member:
+                self._warnings.withdraw(warning.reason, subject)
+
+    def observe(self, event: m.Event) -> None:
+        """Called with every event of the state machine."""
+        match event:
+            case m.UpdateRejected(task, message):
+                reason, number = WarningReason.UPDATE_REFUSED, task.base_version + 1
+            case m.TaskFailed(task, message) if task.kind is Kind.TRAIN:
+                reason, number = WarningReason.TASK_FAILED, task.base_version + 1
+            case m.TaskFailed(task, message) if task.kind is Kind.INITIALISE:
+                reason, number = WarningReason.TASK_FAILED, 0
+            case m.TaskFailed(task, message):
+                reason, number = WarningReason.EVALUATION_FAILED, task.base_version
+            case _:
+                return
+        # The learner supplies the id of a failed task, which may name a version that does not exist.
+        latest = self._committed.latest
+        self._warnings.add(
+            reason, message, learner=task.learner, round=min(number, latest.version + 1 if latest else 0)
+        )
+
+    def after_round(self, commit: m.CommitRound) -> None:
+        for learner in commit.contributors:
+            if learner in self._committed.contributions:
+                self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, learner)
+        for learner in commit.lost:
+            history = self._committed.learners.get(learner)
+            # A group ends after its parent, which would never see what the group reports at its end.
+            if history is not None and (history.rounds >= MISSED_ROUNDS or self._is_group):
+                self._check_contribution(learner)
+
+    def before_end(self, end: m.End) -> None:
+        if end.reason is RunReason.TARGET_METRIC_REACHED and end.published == 0:
+            self._warnings.add(
+                WarningReason.TARGET_REACHED_UNTRAINED,
+                "the initial model has already met the target, so the result was not trained; check "
+                "termination.targetMetric and the learners' held-out data",
+            )
+        if self._committed.contributions:
+            # The entry for unlisted learners is added again if there still are any.
+            self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")
+            for learner in sorted(self._expected_learners()):
+                self._check_contribution(learner)
+
+    def _expected_learners(self) -> set[str]:
+        """Learners that were selected, or were kept out by a problem. Asynchronous rounds record no selection."""
+        registry = self._registry
+        joined = {
+            name for name, each in registry.learners.items() if self._asynchronous or each.message or each.failure
+        }
+        names = {*self._committed.learners, *joined, *(registry.refusals.keys() - registry.learners.keys())}
+        return {name for name in names if name.rpartition("-")[0] not in registry.evaluators}
+
+    def _check_contribution(self, learner: str) -> None:
+        if learner not in self._committed.contributions:
+            history = self._committed.learners.get(learner)
+            self._warnings.add(
+                WarningReason.NEVER_CONTRIBUTED,
+                f"no update of this learner is in the model: {self._cause(learner)}",
+                learner=learner,
+                round=history.last_round if history else 0,
+                rounds=history.rounds if history else 0,
+            )
+
+    def _cause(self, name: str) -> str:
+        for reason in (WarningReason.UPDATE_REFUSED, WarningReason.TASK_FAILED):
+            if warning := self._warnings.get(reason, name):
+                return warning.message
+        learner = self._registry.learners.get(name)
+        known = learner.failure or learner.message if learner else self._registry.refusals.get(name)
+        return known or "none arrived in time"

@@ -1,0 +1,34 @@
+"""Sends a learner's warnings with the messages of its Tasks stream."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl_learner.pending_warnings import PendingWarning, PendingWarnings
+
+
+class WarningSender:
+    """Belongs to one stream. A new stream sends all warnings again, because the last one may have lost them."""
+
+    def __init__(self, warnings: PendingWarnings, *, share_text: bool) -> None:
+        self._warnings = warnings
+        self._share_text = share_text
+        self._sent: list[PendingWarning] = []
+
+    def attach(self, message: pb.LearnerMessage) -> pb.LearnerMessage:
+        """The message with the warnings that have changed since the last call."""
+        latest = self._warnings.latest
+        if latest == self._sent:
+            return message
+        # A copy, because the original may be kept and sent again.
+        extended = pb.LearnerMessage(warnings=[self._encoded(each) for each in latest if each not in self._sent])
+        extended.MergeFrom(message)
+        self._sent = latest
+        return extended
+
+    def _encoded(self, warning: PendingWarning) -> pb.LearnerWarning:
+        text = str(warning.message)[:MAX_ERROR_CHARACTERS] if self._share_text else ""
+        # File names can contain surrogates, which protobuf refuses.
+        return pb.LearnerWarning(**asdict(warning) | {"message": text.encode(errors="replace").decode()})

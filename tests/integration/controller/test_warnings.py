@@ -1,0 +1,130 @@
+"""Which warnings a real controller and real learner sessions produce, and what they reveal."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+
+import httpx
+import numpy as np
+import pytest
+
+from metisfl.archive import unpack
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from tests.integration.in_process import controller, federation, learn
+from tests.kernels import compile_once
+
+compile_once()
+
+MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
+
+
+def sites(steps=(1, 1, 1), examples=(10, 10, 10)):
+    """A learner class whose site i changes the last value of a model of two chunks by steps[i]."""
+
+    class Site(Learner):
+        test_examples = 1
+
+        def __init__(self, context):
+            super().__init__(context)
+            self.step, self.train_examples = steps[context.partition.index], examples[context.partition.index]
+
+        def initial_weights(self):
+            return {"w": np.ones(300_000, np.float32)}
+
+        def train(self, weights, task):
+            trained = weights["w"].copy()
+            trained[-1] += self.step
+            return TrainingResult({"w": trained}, self.train_examples)
+
+        def evaluate(self, weights):
+            return Evaluation(1, {"last": float(weights["w"][-1])})
+
+    return Site
+
+
+async def get(addresses, path):
+    async with httpx.AsyncClient(base_url=f"http://{addresses['http']}", timeout=30) as client:
+        return (await client.get(path)).raise_for_status()
+
+
+async def run(folder, site, rounds=2, **spec):
+    """The warnings of a complete run, whose archive is saved. Only site-0 shares the text of errors."""
+    async with controller(folder, federation(3, rounds, **spec)) as addresses:
+        await asyncio.gather(*(learn(addresses["grpc"], n, site, folder, share_errors=n == 0) for n in range(3)))
+        document = (await get(addresses, "/v1/federation")).json()
+        (folder / "run.tar").write_bytes((await get(addresses, "/v1/archive")).content)
+    assert document["state"] == "Complete"
+    return sorted(document["warnings"], key=identity)
+
+
+def identity(warning):
+    return warning["reason"], warning["learner"], warning["rounds"]
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
+async def test_a_run_without_problems_has_no_warnings(tmp_path, spec):
+    assert await run(tmp_path, sites(examples=(80, 10, 10)), **spec) == []
+
+
+async def test_a_site_with_nan_is_reported_also_after_a_restart_and_from_an_archive(tmp_path):
+    warnings = await run(tmp_path, sites(steps=(np.nan, 1, 1)), rounds=4)
+    assert list(map(identity, warnings)) == [("NeverContributed", "site-0", 4), ("TaskFailed", "site-0", 4)]
+    assert all("nan" in each["message"].lower() for each in warnings)
+    (tmp_path / "restored" / "state").mkdir(parents=True)
+    unpack(io.BytesIO((tmp_path / "run.tar").read_bytes()), tmp_path / "restored" / "state")
+    for folder in (tmp_path, tmp_path / "restored"):
+        async with controller(folder, federation(3, 4)) as addresses:
+            assert sorted((await get(addresses, "/v1/federation")).json()["warnings"], key=identity) == warnings
+
+
+async def test_a_site_that_never_contributes_to_asynchronous_rounds_is_reported(tmp_path):
+    warnings = await run(tmp_path, sites(steps=(np.nan, 1, 1)), rounds=6, protocol={"type": "Asynchronous"})
+    assert ("NeverContributed", "site-0", 0) in map(identity, warnings)
+
+
+async def test_never_contributed_is_withdrawn_when_the_site_contributes(tmp_path):
+    class Late(sites()):
+        def train(self, weights, task):
+            self.step = np.nan if self.context.partition.index == 0 and task.round < 4 else 1
+            return super().train(weights, task)
+
+    assert list(map(identity, await run(tmp_path, Late, rounds=4))) == [("TaskFailed", "site-0", 3)]
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS, {"controller": {"memoryBudget": "1M"}}], ids=["clear", "masked", "mapped"])
+async def test_a_model_that_does_not_change_is_reported(tmp_path, spec):
+    assert list(map(identity, await run(tmp_path, sites(steps=(0, 0, 0)), **spec))) == [("ModelUnchanged", "", 2)]
+
+
+async def test_a_target_that_version_0_meets_is_reported(tmp_path):
+    warnings = await run(tmp_path, sites(), termination={"targetMetric": {"name": "last", "atLeast": "1"}})
+    assert list(map(identity, warnings)) == [("TargetReachedUntrained", "", 0)]
+
+
+async def test_clipping_is_reported_and_the_number_of_values_stays_at_the_site(tmp_path, caplog):
+    warnings = await run(tmp_path, sites(steps=(100, 100, 1)), **MASKS)
+    assert list(map(identity, warnings)) == [("ValuesClipped", "site-0", 2), ("ValuesClipped", "site-1", 2)]
+    assert all("clippingRange" in each["message"] and "300000" not in each["message"] for each in warnings)
+    assert "1 of 300000 values" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("aggregation", "expected"), [({}, [("DominantWeight", "site-1", 2)]), ({"weighting": "Participants"}, [])]
+)
+async def test_a_site_with_most_of_the_weight_of_a_masked_sum_is_reported(tmp_path, aggregation, expected):
+    warnings = await run(tmp_path, sites(examples=(10, 980, 10)), aggregation=aggregation, **MASKS)
+    assert list(map(identity, warnings)) == expected
+    assert all("98 %" in each["message"] for each in warnings)
+
+
+async def test_a_learners_message_is_sent_only_if_the_site_shares_errors(tmp_path):
+    class Dropping(sites()):
+        def __init__(self, context):
+            super().__init__(context)
+            context.warn("RowsDropped", "rows of a\udcff.csv", private="patient 4711")
+
+    warnings = await run(tmp_path, Dropping, rounds=1)
+    assert list(map(identity, warnings)) == [("RowsDropped", f"site-{n}", 0) for n in range(3)]
+    assert ["a?.csv" in each["message"] for each in warnings] == [True, False, False]
+    assert b"patient" not in (tmp_path / "run.tar").read_bytes()
