@@ -1906,7 +1906,10 @@ spec:
                 (has(self.selection.random) ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g,
                 has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
                 : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners
-                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed)))'
+                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.perGroup)
+                || self.learnerGroups.map(g, [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners
+                : has(g.replicas) ? g.replicas : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous)
+                && has(self.protocol.synchronous.overSelect) ? self.protocol.synchronous.overSelect : 0) >= needed)))'
               message: 'privacy.secureAggregation requires minContributors learners in each round: add learners, select more
                 of them, or reduce minContributors'
             - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || self.learnerGroups.map(g, has(g.role) &&

@@ -128,7 +128,8 @@ class Machine:
             case m.LearnerLost(learner):
                 self._learners.ready.pop(learner, None)
                 self._training.lost(learner)
-                self._update_members()
+                if self._final is not None:
+                    self._final.lost(learner)
             case m.InitialModelVerified(task) if self.expects(task):
                 self._initial.arrived()
                 self.phase = Phase.COMMITTING
@@ -162,7 +163,8 @@ class Machine:
                 self._end(Conclusion(RunReason.PARENT_ENDED, message, complete))
             case m.PlanChanged(plan):
                 self._next_plan = plan
-                self._update_members()
+                # Also during a round, which would otherwise wait for learners that were removed by scaling down.
+                self._training.update_members(plan.is_member, self._now)
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():
@@ -170,14 +172,9 @@ class Machine:
             case _:
                 pass
 
-    def _update_members(self) -> None:
-        """Uses the latest plan, even during a round. Otherwise, a round would wait for learners that no longer exist
-        after scaling down."""
-        self._training.update_members((self._next_plan or self.plan).is_member)
-
     def _learner_ready(self, event: m.LearnerReady) -> None:
         learner = event.learner
-        self._learners.ready[learner] = event
+        self._learners.appeared(event)
         match self.phase:
             case Phase.INITIALISING if self._initial.returned(learner):
                 pass

@@ -104,10 +104,15 @@ class LearnerGroup(PodOptions):
 _POD_FIELDS = ("image", "storage", *map(to_camel, PodOptions.model_fields))
 
 
+def sizes(spec: Json) -> list[int]:
+    """Maximum number of learners in each group that trains."""
+    groups = (group for group in spec["learnerGroups"] if group.get("role") != Role.EVALUATOR)
+    return [group.get("maxLearners", group.get("replicas", 1)) for group in groups]
+
+
 def total_size(spec: Json) -> int:
     """Maximum number of learners that train."""
-    groups = (group for group in spec["learnerGroups"] if group.get("role") != Role.EVALUATOR)
-    return sum(group.get("maxLearners", group.get("replicas", 1)) for group in groups)
+    return sum(sizes(spec))
 
 
 def _evaluators_are_there(spec: Json) -> bool:
@@ -149,10 +154,10 @@ def _no_reserved_group_name(spec: Json) -> bool:
 # Items of lists have no defaults in the schema (`metisfl.spec.structural`), so check first whether a field is set.
 _EVALUATES = "has(g.role) && g.role == 'Evaluator'"
 _EXTERNAL = "has(g.external) && g.external"
-SUM_OF_SIZES = (
-    f"self.learnerGroups.map(g, {_EVALUATES} ? 0 : "
-    "has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()"
-)
+SIZE = f"{_EVALUATES} ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1"
+"""Maximum number of learners that train in a group `g`, as CEL."""
+
+SUM_OF_SIZES = f"self.learnerGroups.map(g, {SIZE}).sum()"
 _BY_EVALUATORS = " || ".join(
     f"(has(self.termination.{criterion}) && self.termination.{criterion}.source == 'Evaluators')"
     for criterion in ("targetMetric", "plateau")

@@ -25,3 +25,22 @@ SUFFICE = " && ".join(
     )
 )
 """The same condition as CEL on `spec`, for a variable `needed`."""
+
+
+def per_group_suffices(spec: Json, needed: int) -> bool:
+    """False if selection PerGroup, with `overSelect`, takes fewer than `needed` learners even if all are ready."""
+    per_group = spec.get("selection", {}).get("perGroup")
+    if per_group is None:
+        return True
+    selected: int = sum(min(size, per_group["learners"]) for size in groups.sizes(spec))
+    extra: int = spec.get("protocol", {}).get("synchronous", {}).get("overSelect", 0)
+    return selected + extra >= needed
+
+
+PER_GROUP_SUFFICES = (
+    "(!has(self.selection.perGroup) || "
+    f"self.learnerGroups.map(g, [{groups.SIZE}, self.selection.perGroup.learners].min()).sum() + "
+    "(has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect) ? "
+    "self.protocol.synchronous.overSelect : 0) >= needed)"
+)
+"""The same condition as CEL on `spec`, for a variable `needed`."""

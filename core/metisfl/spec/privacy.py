@@ -67,6 +67,11 @@ def _min_contributors(spec: Json) -> int:
     return needed
 
 
+def _selection_suffices(spec: Json) -> bool:
+    needed = _min_contributors(spec)
+    return participants.suffice(spec, needed) and participants.per_group_suffices(spec, needed)
+
+
 def _aggregated(spec: Json) -> bool:
     return any("aggregator" in group for group in spec["learnerGroups"])
 
@@ -125,11 +130,10 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     _requires(
         "minContributors learners in each round",
         "add learners, select more of them, or reduce minContributors",
-        lambda spec: (
-            _groups_suffice(spec) if _aggregated(spec) else participants.suffice(spec, _min_contributors(spec))
-        ),
+        lambda spec: _groups_suffice(spec) if _aggregated(spec) else _selection_suffices(spec),
         f"({_AGGREGATED} ? {_GROUPS_SUFFICE} : "
-        f"[self.privacy.secureAggregation.minContributors].all(needed, {participants.SUFFICE}))",
+        "[self.privacy.secureAggregation.minContributors].all(needed, "
+        f"{participants.SUFFICE} && {participants.PER_GROUP_SUFFICES}))",
     ),
     _requires(
         f"at most {MAX_LEARNERS} learners",

@@ -45,6 +45,12 @@ def robust(aggregation: dict[str, Any], learners: int, selection: dict[str, Any]
     return {**MINIMAL, "spec": spec | ({"selection": selection} if selection else {})}
 
 
+def masked_per_group(learners: int, *groups: dict[str, Any], **spec: Any) -> dict[str, Any]:
+    """Secure aggregation among so many learners of each group."""
+    named = [{"name": f"g{number}", **each} for number, each in enumerate(groups)]
+    return masked(learnerGroups=named, selection={"type": "PerGroup", "perGroup": {"learners": learners}}, **spec)
+
+
 def masked(learners: int = 4, secure: dict[str, Any] | None = None, **spec: Any) -> dict[str, Any]:
     """Secure aggregation among so many learners."""
     privacy = {"secureAggregation": {"minContributors": 3} if secure is None else secure}
@@ -72,6 +78,10 @@ VALID = {
         "spec.parent", {"federation": "whole", "group": "north", "ordinal": 3, "partition": {"index": 2, "count": 5}}
     ),
     "masks": masked(secure={"type": "Masks", "minContributors": 4, "clippingRange": "0.5"}),
+    "masks per group, three in all": masked_per_group(2, {"external": True, "maxLearners": 5}, {}),
+    "masks per group with overSelect": masked_per_group(
+        2, {"replicas": 4}, protocol={"synchronous": {"overSelect": 1}}
+    ),
     "masks by default": masked(secure={}),
     "privacy without anything": changed("spec.privacy", {}),
     "masks for a mean": masked(
@@ -332,6 +342,8 @@ INVALID = {
 
 # Rules across fields, which API servers judge from 1.25 on.
 INVALID_BY_RULE = {
+    "masks per group, two in all": masked_per_group(1, {"replicas": 2}, {"replicas": 2}),
+    "masks per group, counting an evaluator": masked_per_group(2, {"replicas": 4}, {"role": "Evaluator"}),
     "an aggregator for evaluators": aggregated(
         learnerGroups=[group(), {"name": "judge", "role": "Evaluator", "aggregator": {"learners": 2}}]
     ),

@@ -25,26 +25,36 @@ class Learners:
         self.selector = selector
         self.ready: dict[str, m.LearnerReady] = {}
         """The state that each learner reported when it became ready, until it gets a task."""
+        self._not_dismissed: set[str] = set()
+        """Learners that have connected or got a task since they were last told that they are not selected."""
         self._federation = federation
         self._incarnation = incarnation
         self._inherited = -1 if inherited is None else inherited
         self.emit = emit
 
-    def choose(self, round: int, extra: int = 0, also: Set[str] = frozenset()) -> list[str]:
+    def appeared(self, event: m.LearnerReady) -> None:
+        self.ready[event.learner] = event
+        self._not_dismissed.add(event.learner)
+
+    def choose(self, round: int, extra: int, also: Set[str], at_least: int) -> list[str]:
         """Select the participants of this round from the ready learners, in natural order: those of the selection
-        policy, `extra` more than needed, and those in `also`. The others are told to wait, and to discard their earlier
-        results."""
+        policy, `extra` more than needed, those in `also`, and further ones if these are fewer than `at_least`. The
+        others are dismissed."""
         if remark := self.selector.remark(self.ready):
             self.emit(m.LogWarning(remark))
-        chosen = by_number({*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())})
-        self.dismiss_others(set(chosen), round)
-        return chosen
+        chosen = {*self.selector.choose(self.ready, round, extra), *(also & self.ready.keys())}
+        if len(chosen) < at_least:
+            chosen.update(self.selector.replacements(self.ready.keys() - chosen, round, at_least - len(chosen), chosen))
+        self.dismiss_others(chosen, round)
+        return by_number(chosen)
 
     def dismiss_others(self, chosen: Set[str], round: int) -> None:
-        """Tell the ready learners that take no part in this round to wait, and to discard their earlier results."""
-        for learner in by_number(self.ready.keys() - chosen):
+        """Tell the ready learners that take no part in this round to wait, and to discard their earlier results.
+        Learners that are waiting since an earlier round are not told again, because there may be very many."""
+        for learner in by_number(name for name in self._not_dismissed - chosen if name in self.ready):
             self.discard_others(None, self.take_reported(learner))
             self.emit(m.Wait(learner, f"not selected for round {round}"))
+        self._not_dismissed = set(chosen)
 
     def task(self, kind: Kind, version: int, learner: str, attempt: int) -> TaskId:
         return TaskId(self._federation, self._incarnation, kind, version, learner, attempt)
@@ -62,6 +72,7 @@ class Learners:
     def take_reported(self, learner: str) -> m.LearnerReady:
         """What a learner reported when it became ready. It can only be retrieved once."""
         brought, self.ready[learner] = self.ready[learner], m.LearnerReady(learner)
+        self._not_dismissed.add(learner)
         return brought
 
     def discard_others(self, kept: str | None, brought: m.LearnerReady) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -69,7 +69,9 @@ class OpenRound:
     attempt: int = 1
     evaluation: Evaluation | None = None
     _participants: dict[str, Participant] = field(default_factory=dict)
-    _counts: Counter[Standing] = field(default_factory=Counter)
+    _replacements: int = 0
+    """Number of participants that were added to replace others. They do not increase the number of needed updates."""
+    _by_standing: defaultdict[Standing, set[str]] = field(default_factory=lambda: defaultdict(set))
     _unreported: set[str] = field(default_factory=set)
     """Participants that may still report metrics of the base version."""
 
@@ -78,10 +80,15 @@ class OpenRound:
         return self._participants
 
     @property
+    def wanted(self) -> int:
+        """Number of updates that the selection has asked for."""
+        return max(self.min_updates, len(self._participants) - self.over_select - self._replacements)
+
+    @property
     def needed(self) -> int:
         """Number of updates after which the round closes."""
         # Participants that no longer count are first subtracted from the additional ones.
-        spared = max(self.over_select, sum(self._counts[each] for each in _UNCOUNTED))
+        spared = max(self.over_select + self._replacements, self.count(*_UNCOUNTED))
         return max(self.min_updates, len(self._participants) - spared)
 
     @property
@@ -90,16 +97,24 @@ class OpenRound:
 
     @property
     def done(self) -> int:
-        return self._counts[Standing.DONE]
+        return self.count(Standing.DONE)
 
     def assign(self, task: TaskId) -> None:
         """Add the task's learner to the round, or add it again."""
-        before = self._participants.get(task.learner)
-        if before is not None:
-            self._counts[before.standing] -= 1
-        self._participants[task.learner] = Participant(task)
-        self._counts[Standing.PENDING] += 1
+        self.renew(task, Standing.PENDING)
+        self._participants[task.learner].why = ""
         self._may_report(task)
+
+    def renew(self, task: TaskId, standing: Standing) -> None:
+        """Set a learner's task and state. The result of its previous task does not count any more."""
+        self._participants.setdefault(task.learner, Participant(task)).task = task
+        self._set(task.learner, standing)
+
+    def next_attempt(self, deadline_at: float, replacements: int) -> None:
+        """`replacements`: number of new participants that the caller is about to assign."""
+        self.attempt += 1
+        self.deadline_at = deadline_at
+        self._replacements += replacements
 
     def expects(self, task: TaskId) -> bool:
         """Whether this task's result would count, even if the learner was lost in the meantime."""
@@ -131,14 +146,17 @@ class OpenRound:
         self._may_report(self._participants[learner].task)
 
     def reported(self, learner: str, report: EvaluationReport) -> None:
-        """Metrics of the base version have come."""
+        """Record a learner's metrics of the base version."""
         if self.evaluation is not None:
             self.evaluation.reports[learner] = report
             self._unreported.discard(learner)
 
     def having(self, *standings: Standing) -> tuple[str, ...]:
         """Participants with these states, ordered by name."""
-        return tuple(sorted(name for name, p in self._participants.items() if p.standing in standings))
+        return tuple(sorted(name for standing in standings for name in self._by_standing[standing]))
+
+    def count(self, *standings: Standing) -> int:
+        return sum(len(self._by_standing[standing]) for standing in standings)
 
     @property
     def has_quorum(self) -> bool:
@@ -150,27 +168,22 @@ class OpenRound:
 
     @property
     def all_reported(self) -> bool:
-        return not self._counts[Standing.PENDING]
+        return not self.count(Standing.PENDING)
 
     @property
     def waits(self) -> bool:
         """Whether any participant is working on its task, or may return to it."""
-        return self._counts[Standing.PENDING] + self._counts[Standing.LOST] > 0
-
-    @property
-    def lacks_only_released(self) -> bool:
-        """Whether all other participants have delivered."""
-        return self.done + self._counts[Standing.RELEASED] == len(self._participants)
+        return self.count(Standing.PENDING, Standing.LOST) > 0
 
     @property
     def no_more_updates(self) -> bool:
         """Whether no participant can still deliver, not even one that might be added again."""
-        return not self.waits and not self._counts[Standing.RELEASED]
+        return not self.waits and not self.count(Standing.RELEASED)
 
     @property
     def never_worked(self) -> bool:
         """Whether there has been no update at all, and all participants have failed."""
-        return self.base_version == 0 and 0 < self._counts[Standing.FAILED] == len(self._participants)
+        return self.base_version == 0 and 0 < self.count(Standing.FAILED) == len(self._participants)
 
     @property
     def failures(self) -> str:
@@ -190,8 +203,8 @@ class OpenRound:
 
     def _set(self, learner: str, standing: Standing) -> None:
         participant = self._participants[learner]
-        self._counts[participant.standing] -= 1
-        self._counts[standing] += 1
+        self._by_standing[participant.standing].discard(learner)
+        self._by_standing[standing].add(learner)
         participant.standing = standing
         if standing is Standing.DONE or standing in _UNCOUNTED:
             self._unreported.discard(learner)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from metisfl_controller.rounds import messages as m
@@ -24,21 +24,33 @@ class Selector:
 
     def __init__(self, policy: Selection, history: Mapping[str, History] | None = None) -> None:
         self.policy = policy
-        self._examples: dict[str, int] = {}
         self._warned: str | None = None
-        self._known = dict(history or {})
+        self._known = {
+            learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics)
+            for learner, past in (history or {}).items()
+        }
+        self._order: list[str] = []
+        """The known learners in natural order. They are sorted again only if there are new ones."""
 
-    def choose(self, ready: Iterable[str], round: int, extra: int = 0) -> list[str]:
+    def choose(self, ready: Collection[str], round: int, extra: int = 0) -> list[str]:
         """The participants of this round, chosen from `ready`, in natural order. `extra`: how many to select in
         addition to those needed."""
-        candidates = [self._candidate(learner) for learner in by_number(ready)]
-        return by_number(self.policy.select(candidates, round, extra))
+        return by_number(self.policy.select(self._candidates(ready), round, extra))
 
-    def remark(self, ready: Iterable[str]) -> str:
+    def replacements(self, idle: Collection[str], round: int, count: int, staying: Iterable[str]) -> list[str]:
+        """Up to `count` learners of `idle` that complete this round. `staying`: its participants that need no
+        replacement."""
+        if count <= 0:
+            return []
+        return self.policy.replacements(self._candidates(idle), round, count, list(map(self._candidate, staying)))
+
+    def remark(self, ready: Collection[str]) -> str:
         """A warning about the policy for users, returned once; empty otherwise."""
-        metric, known = self.policy.metric, [self._known[learner] for learner in ready if learner in self._known]
-        reported = sorted({name for each in known for name in each.metrics})
-        if metric is None or metric in reported or not reported or metric == self._warned:
+        metric = self.policy.metric
+        if metric in (None, self._warned) or any(metric in self._candidate(learner).metrics for learner in ready):
+            return ""
+        reported = sorted({name for learner in ready for name in self._candidate(learner).metrics})
+        if not reported:
             return ""
         self._warned = metric
         return (
@@ -48,7 +60,7 @@ class Selector:
 
     def examples(self, learner: str) -> int:
         """Size of the learner's training data."""
-        return self._examples.get(learner, 0)
+        return self._candidate(learner).examples
 
     # ---- what becomes known
 
@@ -56,7 +68,7 @@ class Selector:
         """Learn the size of learners' data and their metrics from events."""
         match event:
             case m.LearnerReady(learner):
-                self._examples[learner] = event.examples
+                self._known[learner] = replace(self._candidate(learner), examples=event.examples)
             case m.UpdateVerified(task, report):
                 self._reported(task.learner, report.metrics)
             case m.Evaluated(learner, _, report):
@@ -66,14 +78,20 @@ class Selector:
 
     def took_part(self, learner: str, round: int) -> None:
         """Counts each round once, however often it is called."""
-        known = self._known.get(learner, History())
+        known = self._candidate(learner)
         if known.last_round != round:
             self._known[learner] = replace(known, last_round=round, rounds=known.rounds + 1)
 
     def _reported(self, learner: str, metrics: Mapping[str, float]) -> None:
-        known = self._known.get(learner, History())
+        known = self._candidate(learner)
         self._known[learner] = replace(known, metrics={**known.metrics, **metrics})
 
     def _candidate(self, learner: str) -> Candidate:
-        known = self._known.get(learner, History())
-        return Candidate(learner, self._examples.get(learner, 0), known.last_round, known.rounds, known.metrics)
+        return self._known.get(learner) or Candidate(learner)
+
+    def _candidates(self, learners: Collection[str]) -> list[Candidate]:
+        """In natural order."""
+        self._known |= {learner: Candidate(learner) for learner in learners if learner not in self._known}
+        if len(self._order) != len(self._known):
+            self._order = by_number(self._known)
+        return [self._known[learner] for learner in self._order if learner in learners]

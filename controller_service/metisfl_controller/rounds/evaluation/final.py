@@ -27,7 +27,7 @@ class LearnersPart:
     deadline_at: float
     _asked: dict[str, TaskId] = field(default_factory=dict)
     _outstanding: set[str] = field(default_factory=set)
-    """Learners that were asked and have not reported."""
+    """Connected learners that were asked and have not reported."""
 
     def ask(self, learner: str) -> None:
         """Also called again after the learner has reconnected."""
@@ -42,6 +42,9 @@ class LearnersPart:
         self.evaluation.reports[learner] = report
         self._outstanding.discard(learner)
 
+    def lost(self, learner: str) -> None:
+        self._outstanding.discard(learner)
+
     def failed(self, task: TaskId) -> None:
         """Stop waiting for the task's learner. Failures of older tasks are ignored."""
         if self._asked.get(task.learner) == task:
@@ -50,10 +53,8 @@ class LearnersPart:
 
     def done(self, now: float) -> bool:
         """Whether there is nothing left to wait for, or the time is over. Without any report, it always waits."""
-        ready = self.learners.ready
-        outstanding = any(learner in ready for learner in self._outstanding)
-        expecting = now < self.complete_at and len(ready) < self.expected
-        return now >= self.deadline_at or not (outstanding or expecting or not self.evaluation.reports)
+        expecting = now < self.complete_at and len(self.learners.ready) < self.expected
+        return now >= self.deadline_at or not (self._outstanding or expecting or not self.evaluation.reports)
 
 
 @dataclass
@@ -119,6 +120,10 @@ class FinalEvaluation:
     def reported(self, learner: str, version: int, report: EvaluationReport) -> None:
         if self.learners_part is not None and self.learners_part.evaluation.awaits(version):
             self.learners_part.reported(learner, report)
+
+    def lost(self, learner: str) -> None:
+        if self.learners_part is not None:
+            self.learners_part.lost(learner)
 
     def failed(self, task: TaskId) -> None:
         if self.learners_part is not None:

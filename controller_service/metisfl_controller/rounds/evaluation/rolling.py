@@ -8,7 +8,7 @@ after this one has ended.
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Callable, Set
 
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.messages import Dispatch
@@ -19,12 +19,16 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 class RollingEvaluation:
     """At most one evaluation is open at a time."""
 
-    def __init__(self, learners: Learners) -> None:
+    def __init__(self, learners: Learners, on_idle: Callable[[str], None]) -> None:
+        """`on_idle`: is called for each learner whose evaluation task ends."""
+        self._on_idle = on_idle
         self._learners = learners
         self._evaluation: Evaluation | None = None
         self._deadline_at = 0.0
         self._outstanding: set[str] = set()
         """Learners that were connected when it was opened and have not reported."""
+        self._absent: set[str] = set()
+        """Those of the outstanding learners that are not connected now."""
         self._asked: dict[str, TaskId] = {}
         """Learners that are evaluating now. They have no other task."""
 
@@ -56,8 +60,13 @@ class RollingEvaluation:
     def asks(self, task: TaskId) -> bool:
         return self._asked.get(task.learner) == task
 
+    def lost(self, learner: str) -> None:
+        if learner in self._outstanding:
+            self._absent.add(learner)
+
     def returned(self, learner: str, running: str) -> None:
         """A learner has reconnected. It may still be evaluating."""
+        self._absent.discard(learner)
         if learner in self._asked and str(self._asked[learner]) != running:
             del self._asked[learner]
 
@@ -69,12 +78,14 @@ class RollingEvaluation:
     def stop_waiting_for(self, learner: str) -> None:
         """Do not wait for this learner's report."""
         self._outstanding.discard(learner)
-        self._asked.pop(learner, None)
+        self._absent.discard(learner)
+        if self._asked.pop(learner, None):
+            self._on_idle(learner)
 
     def close(self, now: float) -> Evaluation | None:
         """The evaluation, once, when all connected learners have reported or the time is over."""
         evaluation = self._evaluation
-        if evaluation is None or (now < self._deadline_at and self._outstanding & self._learners.ready.keys()):
+        if evaluation is None or (now < self._deadline_at and len(self._outstanding) > len(self._absent)):
             return None
         self._end()
         return evaluation
@@ -87,4 +98,7 @@ class RollingEvaluation:
     def _end(self) -> None:
         self._evaluation = None
         self._outstanding.clear()
+        self._absent.clear()
+        for learner in self._asked:
+            self._on_idle(learner)
         self._asked.clear()

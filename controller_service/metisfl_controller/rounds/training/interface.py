@@ -97,7 +97,7 @@ class Training(Protocol):
 
     def lost(self, learner: str) -> None: ...
 
-    def update_members(self, is_member: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
         """Stop waiting for lost learners that were removed from the federation or revoked, and wait again for those
         that were added again."""
 

@@ -22,6 +22,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.machine import Machine
 from metisfl_controller.rounds.phases import Phase, Resumed
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -104,6 +105,8 @@ class Simulation:
     """Of each learner."""
     over_select: int = 0
     on_request: bool = False
+    plan: dict[str, Any] = field(default_factory=dict)
+    """Further fields of the plan."""
     away: set[str] = field(default_factory=set)
     """Learners that do not return by themselves."""
     now: float = 0.0
@@ -145,7 +148,7 @@ class Simulation:
             over_select=self.over_select,
             on_request=self.on_request,
         )
-        self.machine = Machine(plan, "uid", self.incarnation, resumed, self.now)
+        self.machine = Machine(replace(plan, **self.plan), "uid", self.incarnation, resumed, self.now)
         self.total = np.zeros(ELEMENTS, np.uint32) if self.stored is None else self.stored_total.copy()
         for site in self.sites.values():
             if site.alive:
@@ -398,7 +401,7 @@ def test_a_repeated_round_waits_for_its_contributors_and_takes_no_others() -> No
     assert len(f.commits[1].contributors) == 5
 
 
-@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("seed", range(70))
 def test_no_faults_make_a_wrong_sum(seed: int) -> None:
     """Learners die, lose their connection and miss messages, and controllers die; every commit is checked."""
     random, faults = Random(seed), [0]
@@ -418,6 +421,8 @@ def test_no_faults_make_a_wrong_sum(seed: int) -> None:
     learners = random.randint(3, 8)
     if seed < 40:
         f = Simulation(learners, fault)
+    elif seed >= 50:
+        f = Simulation(learners, fault, quorum_percent=random.choice((50, 100)), plan={"selection": RoundRobin(3)})
     else:
         f = Simulation(learners, fault, 2 * learners // 3 + 1, identities=identities(learners))
     end = f.run()
@@ -571,3 +576,78 @@ def test_a_requested_round_is_weighed_again_within_its_deadline_only(straggler: 
     assert f.now <= 50.0
     assert ("no time is left to weigh" in f.said[-1].failure) == straggler
     assert len(f.commits) == (0 if straggler else 1)
+
+
+BEFORE_THE_OPENING = [m.Dispatch, masks.SendRoster, masks.PassShares]
+
+
+def drops_out(learner: str, step: type, how: str = "lost") -> Callable[..., None]:
+    """A fault: the learner is lost, silent or fails whenever it reaches this step. It must be listed in `away`."""
+
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if isinstance(command, step) and site.name == learner:
+            site.alive = False
+            if how == "lost":
+                f.dies(site)
+            elif how == "fails":
+                f.tell(m.TaskFailed(command.task, "the loss is not finite"))
+
+    return fault
+
+
+def first_commit(f: Simulation) -> m.CommitRound:
+    while not f.commits:
+        assert f.end is None
+        assert f.now < 1000
+        f.step()
+    return f.commits[0]
+
+
+@pytest.mark.parametrize("step", BEFORE_THE_OPENING)
+@pytest.mark.parametrize("how", ["lost", "silent", "fails"])
+def test_a_missing_participant_gets_one_replacement_before_the_opening(step: type, how: str) -> None:
+    plan = {"selection": RoundRobin(3), "min_learners": 8, "max_attempts": 3}
+    f = Simulation(8, drops_out("a-1", step, how), quorum_percent=100, away={"a-1"}, plan=plan)
+    commit = first_commit(f)
+    assert (commit.contributors, commit.lost, commit.attempts) == (("a-0", "a-2", "a-3"), ("a-1",), 2)
+    assert (f.now < 100) == (how == "fails"), "only a learner that may still deliver is waited for"
+    first, *later = [c for c in f.said if isinstance(c, m.Dispatch) and c.round == 1 and c.task.learner == "a-0"]
+    assert later[0].continues == str(first.task), "the others do not train again"
+
+
+def test_a_contributor_that_is_lost_during_the_opening_is_not_replaced() -> None:
+    plan = {"selection": RoundRobin(3), "max_attempts": 3}
+    f = Simulation(8, drops_out("a-1", masks.AskForShares), away={"a-1"}, plan=plan)
+    assert "the same contributors" in f.run().message
+    assert {c.task.learner for c in f.said if isinstance(c, m.Dispatch)} == {"a-0", "a-1", "a-2"}
+
+
+@pytest.mark.parametrize("step", BEFORE_THE_OPENING)
+@pytest.mark.parametrize("learners", [3, 4])
+def test_an_open_round_fails_after_three_deadlines_if_a_needed_learner_never_returns(step: type, learners: int) -> None:
+    plan = {"min_learners": learners, "max_attempts": 3}
+    f = Simulation(learners, drops_out("a-1", step), quorum_percent=100, away={"a-1"}, plan=plan)
+    end = f.run()
+    assert (end.reason, f.now) == ("QuorumNotReached", 300)
+    assert end.message.endswith("missing: a-1")
+
+
+@pytest.mark.parametrize("learners", [3, 4])
+def test_a_lost_learner_that_returns_in_the_last_attempt_completes_the_round(learners: int) -> None:
+    plan = {"min_learners": learners, "max_attempts": 3}
+    f = Simulation(learners, drops_out("a-1", masks.PassShares), quorum_percent=100, away={"a-1"}, plan=plan)
+    while f.now < 250:
+        f.step()
+    (old,) = [task for task in f.positions if task.learner == "a-1"]
+    assert not f.machine.expects(old), "its masks belong to the first session"
+    f.away, f.fault = set(), lambda *_: None
+    assert len(first_commit(f).contributors) == learners
+
+
+def test_a_round_continues_without_a_lost_learner_that_is_revoked_in_a_later_attempt() -> None:
+    f = Simulation(4, drops_out("a-1", masks.PassShares), quorum_percent=100, away={"a-1"}, plan={"min_learners": 4})
+    while f.now < 150:
+        f.step()
+    f.tell(m.PlanChanged(replace(f.machine.plan, revoked=frozenset({"a-1"}))))
+    assert first_commit(f).contributors == ("a-0", "a-2", "a-3")
+    assert f.now == 150

@@ -480,8 +480,7 @@ def test_a_newcomer_takes_part_in_a_second_attempt(script: Scripts) -> None:
     f.uploads("a-0")
     assert f.after(DEADLINE) == ["b-0 trains and evaluates 0"]
     assert f.tasks["b-0"].attempt == 2
-    assert f.uploads("b-0") == ["fold b-0 x10"]
-    assert f.lost("a-1") == ["commit 1 of a-0 b-0, lost a-1"]
+    assert f.uploads("b-0") == ["fold b-0 x10", "commit 1 of a-0 b-0, lost a-1", "a-1 discards 0"]
 
 
 def test_what_a_newcomer_brings_along_is_discarded(script: Scripts) -> None:

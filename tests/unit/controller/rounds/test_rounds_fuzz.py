@@ -53,6 +53,8 @@ class World:
     counted: set[TaskId] = field(default_factory=set)
     """Contributions to committed versions."""
     committing: int | None = None
+    selected: int = 0
+    """Number of participants with which the open round began."""
     failed: set[str] = field(default_factory=set)
     """Who has no usable update for the open round."""
 
@@ -110,6 +112,7 @@ class World:
                 self.started_at = self.now if self.started_at is None else self.started_at
                 self.folded = []
                 self.failed.clear()
+                self.selected = len(self.machine.participants)
             case m.Fold(task, weight, _, scale):
                 assert weight > 0
                 assert 0 < scale <= 1
@@ -135,7 +138,9 @@ class World:
                 else:
                     # Excluded and failed participants are first subtracted from the over-selected ones.
                     spared = max(self.plan.over_select, len((self.plan.revoked | self.failed) & set(command.lost)))
-                    needed = max(1, len(command.participants) - spared)
+                    # Replacements in later attempts do not increase the number.
+                    selected = len(command.participants) if command.attempts == 1 else self.selected
+                    needed = max(1, min(selected - self.plan.over_select, len(command.participants) - spared))
                     assert len(command.contributors) >= quorum_of(needed, self.plan.quorum_percent)
                 self.committing = command.number
             case m.RecordMetrics(version, source=MetricSource.EVALUATORS):

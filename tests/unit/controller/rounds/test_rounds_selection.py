@@ -6,11 +6,14 @@ from collections.abc import Callable
 from fractions import Fraction
 from typing import Any
 
+import pytest
+
 from metisfl.spec import parse_federation
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.selector import History
 from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.selection.per_group import PerGroup
 from metisfl_controller.rounds.policies.selection.power_of_choice import PowerOfChoice
 from metisfl_controller.rounds.policies.selection.random import Random
 from metisfl_controller.rounds.policies.selection.round_robin import RoundRobin
@@ -56,7 +59,72 @@ def test_who_was_not_selected_may_save_a_round_whose_learners_are_lost(script: S
     f = script(learners=3, selection=RoundRobin(1))
     f.started("a-0", "a-1", "a-2")
     f.lost("a-0")
-    assert f.after(100) == ["a-1 trains and evaluates 0", "a-2 trains and evaluates 0"]
+    assert f.after(100) == ["a-1 trains and evaluates 0"]
+    assert f.uploads("a-1")[-1] == "commit 1 of a-1, lost a-0"
+
+
+def trainers(lines: list[str]) -> list[str]:
+    return [line.split()[0] for line in lines if "trains" in line]
+
+
+@pytest.mark.parametrize(
+    "policy", [Random(Fraction(1, 10), 0), RoundRobin(10), PowerOfChoice(20, 10, "loss", 0), PerGroup(10)]
+)
+@pytest.mark.parametrize(("quorum", "missing"), [(100, 1), (80, 3), (100, 10)])
+@pytest.mark.parametrize("lost", [True, False], ids=["lost", "stuck"])
+def test_each_missing_participant_gets_one_replacement_and_the_quorum_stays(
+    script: Scripts, policy: Any, quorum: int, missing: int, lost: bool
+) -> None:
+    f = script(learners=100, selection=policy, quorum_percent=quorum)
+    selected = trainers(f.started(*(f"a-{i}" for i in range(100))))
+    if lost:
+        f.lost(*selected[:missing])
+    f.uploads(*selected[missing:])
+    replacements = trainers(f.after(100))
+    assert len(replacements) == missing
+    assert f.machine.round.quorum == quorum // 10
+    f.uploads(*replacements)
+    assert sorted(f.commits[0].contributors) == sorted(selected[missing:] + replacements)
+
+
+def test_a_replaced_participant_counts_if_it_delivers_before_its_replacement(script: Scripts) -> None:
+    f = script(learners=3, selection=RoundRobin(1))
+    f.started("a-0", "a-1", "a-2")
+    f.after(100)
+    assert f.uploads("a-0")[1:] == ["commit 1 of a-0, lost a-1", "a-1 discards 0"]
+
+
+def test_a_failed_replacement_is_replaced_and_does_not_reduce_the_quorum(script: Scripts) -> None:
+    f = script(learners=5, selection=RoundRobin(2))
+    f.started("a-0", "a-1", "a-2", "a-3", "a-4")
+    f.uploads("a-0")
+    f.lost("a-1")
+    assert trainers(f.after(100)) == ["a-2"]
+    assert f.fails("a-2") == []
+    assert trainers(f.after(100)) == ["a-3"]
+    assert f.uploads("a-3")[-1] == "commit 1 of a-0 a-3, lost a-1 a-2"
+
+
+def test_per_group_replaces_a_learner_from_its_own_group_while_there_is_one(script: Scripts) -> None:
+    f = script(learners=4, selection=PerGroup(1))
+    f.started("a-0", "a-1", "b-0", "b-1")
+    f.uploads("a-0")
+    assert trainers(f.after(100)) == ["b-1"]
+    assert trainers(f.after(100)) == ["a-1"]
+
+
+def test_the_run_fails_with_the_learners_error_if_all_replacements_fail_in_the_first_round(script: Scripts) -> None:
+    f = script(learners=4, selection=RoundRobin(1))
+    f.started("a-0", "a-1", "a-2", "a-3")
+    for learner in ("a-0", "a-1", "a-2"):
+        f.fails(learner, "no such column")
+    assert f.end.reason == "LearnersFailed"
+    assert "a-0: no such column" in f.end.message
+
+
+def test_a_selection_smaller_than_the_rule_needs_is_completed_when_the_round_begins(script: Scripts) -> None:
+    f = script(learners=4, selection=Random(Fraction(1, 2), 0), min_updates=3)
+    assert len(trainers(f.started("a-0", "a-1", "a-2", "a-3"))) == 3
 
 
 def test_a_restarted_controller_asks_those_of_the_open_round_again(script: Scripts) -> None:

@@ -17,3 +17,8 @@ class All:
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
         return [candidate.learner for candidate in ready]
+
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        return self.select(idle[:count], round)

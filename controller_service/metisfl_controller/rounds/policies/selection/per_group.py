@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
@@ -26,3 +27,14 @@ class PerGroup:
             members = taken.setdefault(candidate.group, [])
             (members if len(members) < self.learners else others).append(candidate.learner)
         return [learner for members in taken.values() for learner in members] + others[:extra]
+
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        """Groups with the fewest participants come first, so a learner is replaced from its own group if possible."""
+        sizes = Counter(candidate.group for candidate in staying)
+        rank_in_group: dict[str, int] = {}
+        for candidate in longest_waiting(idle):
+            sizes[candidate.group] += 1
+            rank_in_group[candidate.learner] = sizes[candidate.group]
+        return sorted(rank_in_group, key=rank_in_group.__getitem__)[:count]

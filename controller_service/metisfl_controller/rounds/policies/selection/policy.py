@@ -41,3 +41,9 @@ class Selection(Protocol):
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
         """The learners for this round (from 1), chosen from `ready`, which is in natural order. `extra`: how many to
         select in addition, if there are enough, to replace some that will not deliver."""
+
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        """`count` learners of `idle`, or all if there are fewer, that complete a round. `staying`: its participants
+        that need no replacement."""

@@ -34,6 +34,11 @@ class PowerOfChoice:
         worst_first = sorted(drawn, key=lambda candidate: -candidate.metrics.get(self.metric, math.inf))
         return [candidate.learner for candidate in worst_first[:wanted]]
 
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        return PowerOfChoice(self.candidates, count, self.metric, self.seed).select(idle, round)
+
     def _draw(self, candidate: Candidate, round: int) -> float:
         """-log(u) / n, which is smallest where u^(1/n) is largest, and does not round to 1 for large n."""
         return -math.log(uniform(self.seed, round, candidate.learner)) / max(candidate.examples, 1)

@@ -27,3 +27,8 @@ class Random:
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
         drawn = sorted((candidate.learner for candidate in ready), key=lambda name: uniform(self.seed, round, name))
         return drawn[: math.ceil(self.fraction * len(drawn)) + extra]
+
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        return self.select(idle, round, extra=count)[:count]

@@ -26,3 +26,8 @@ class RoundRobin:
 
     def select(self, ready: Sequence[Candidate], round: int, extra: int = 0) -> list[str]:
         return [candidate.learner for candidate in longest_waiting(ready)[: self.learners + extra]]
+
+    def replacements(
+        self, idle: Sequence[Candidate], round: int, count: int, staying: Sequence[Candidate]
+    ) -> list[str]:
+        return RoundRobin(count).select(idle, round)

@@ -49,8 +49,13 @@ class Arrivals:
         """Whether the result of this task, or of another task for the same update, already counts."""
         return update_key(task) in self._counted
 
+    @property
+    def oldest_base(self) -> int:
+        """The oldest version whose updates still count."""
+        return max(self._oldest, self.newest - self.buffering.max_staleness)
+
     def too_old(self, task: TaskId) -> bool:
-        return task.base_version < max(self._oldest, self.newest - self.buffering.max_staleness)
+        return task.base_version < self.oldest_base
 
     def why_too_old(self, task: TaskId) -> str:
         return (
@@ -67,7 +72,7 @@ class Arrivals:
         """Remove and return results that have become too old while they were waiting."""
         dropped = [task for task, _ in self._waiting if self.too_old(task)]
         self._waiting = deque((task, report) for task, report in self._waiting if not self.too_old(task))
-        self._oldest = max(self._oldest, self.newest - self.buffering.max_staleness)
+        self._oldest = self.oldest_base
         self._counted = {key for key in self._counted if key.base_version >= self._oldest}
         return dropped
 

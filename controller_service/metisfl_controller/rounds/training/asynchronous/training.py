@@ -24,6 +24,7 @@ from metisfl_controller.rounds.phases import Resumed
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.parameters import Buffering
 from metisfl_controller.rounds.training.asynchronous.arrivals import Arrivals, update_key
+from metisfl_controller.rounds.training.asynchronous.running import RunningTasks
 from metisfl_controller.rounds.training.interface import Close, GiveUp, RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.names import failures_in_words
@@ -52,9 +53,12 @@ class BufferTraining:
         self._learners = learners
         self._emit = emit
         self._arrivals = Arrivals(buffering, resumed.version or 0, resumed.counted)
-        self._work: dict[str, set[TaskId]] = {}
-        """Tasks that each learner is working on, or whose results it was asked to send."""
-        self._evaluations = RollingEvaluation(learners)
+        self._running = RunningTasks()
+        self._maybe_idle: set[str] = set()
+        """Learners that may have become idle since tasks were last assigned. The others need not be checked."""
+        self._tracks_learners = False
+        """False until training begins: learners that connect before that are not passed to `appeared`."""
+        self._evaluations = RollingEvaluation(learners, on_idle=self._maybe_idle.add)
         self._failed: dict[str, str] = {}
         """Learners that get no task until something has changed, because it would fail again, and the reason."""
         self._attempts: Counter[str] = Counter()
@@ -72,10 +76,12 @@ class BufferTraining:
     def status(self) -> RoundStatus | None:
         if not self._begun:
             return None
+        training = self._running.learners
+        others = self._evaluations.busy | {task.learner for task in self._arrivals.buffer}
         return RoundStatus(
             number=self._newest + 1,
             attempt=self._attempt,
-            participants=len(self._busy | {task.learner for task in self._arrivals.buffer}),
+            participants=len(training) + sum(learner not in training for learner in others),
             contributions=len(self._arrivals.buffer),
             quorum=self._arrivals.buffering.size,
             started_at=self._began_at,
@@ -89,14 +95,14 @@ class BufferTraining:
     @property
     def versions(self) -> Set[int]:
         evaluated = set() if self._evaluations.version is None else {self._evaluations.version}
-        return evaluated | {task.base_version for task in self._tasks}
+        return evaluated | self._running.versions
 
     @property
     def closing(self) -> bool:
         return False
 
     def expects(self, task: TaskId) -> bool:
-        return task in self._work.get(task.learner, ())
+        return task in self._running.of(task.learner)
 
     def will_expect(self, task: TaskId, version: int | None) -> bool:
         return False
@@ -112,9 +118,8 @@ class BufferTraining:
     def _newest(self) -> int:
         return self._arrivals.newest
 
-    @property
-    def _busy(self) -> Set[str]:
-        return self._work.keys() | self._evaluations.busy
+    def _is_busy(self, learner: str) -> bool:
+        return learner in self._running.learners or learner in self._evaluations.busy
 
     # ---- a version's course
 
@@ -127,8 +132,10 @@ class BufferTraining:
         self._begun = self._open = True
         self._restart_deadline(now)
         self._emit(m.BeginRound(version + 1))
-        for learner in by_number(name for name, brought in self._learners.ready.items() if brought.tasks):
-            self._take_over_tasks(learner)
+        if not self._tracks_learners:
+            self._tracks_learners = True
+            for learner in by_number(self._learners.ready):
+                self._take_over_tasks(learner)
         self._drop_old()
         if self._plan.evaluates(version):
             self._evaluations.open(Evaluation(version, dict(reports)), now + self._plan.round_deadline)
@@ -140,7 +147,7 @@ class BufferTraining:
         if last:
             return None
         ready = self._learners.ready.keys()
-        all_failed = 0 < len(ready) <= len(self._failed) and ready <= self._failed.keys() - self._busy
+        all_failed = bool(ready) and ready <= self._failed.keys() and not any(map(self._is_busy, ready))
         if all_failed and self._newest == 0 and not self._arrivals.buffer:
             why = failures_in_words(self._failed)
             return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
@@ -150,8 +157,10 @@ class BufferTraining:
             attempt = self._attempt + 1
             self._restart_deadline(now)
             self._attempt = attempt
-        for learner in by_number(ready - self._busy - self._failed.keys()):
-            self._give_work(learner)
+        for learner in by_number(self._maybe_idle):
+            if learner in ready and learner not in self._failed and not self._is_busy(learner):
+                self._give_work(learner)
+        self._maybe_idle.clear()
         return None
 
     def commit(self) -> None:
@@ -175,15 +184,16 @@ class BufferTraining:
         self._arrivals.committed(version)
 
     def abandon(self, reason: str) -> None:
-        for task in self._tasks:
+        for task in self._running.based_on(self._running.versions):
             self._learners.discard(task, reason)
-        self._work.clear()
+        self._running, self._tracks_learners = RunningTasks(), False
         self._arrivals.abandon()
         self._evaluations.abandon(reason)
         self._begun = self._open = False
 
     def _restart_deadline(self, now: float) -> None:
         self._waiting_since, self._attempt = now, 1
+        self._maybe_idle.update(self._failed)
         self._failed.clear()
 
     @property
@@ -192,7 +202,7 @@ class BufferTraining:
 
     @property
     def _no_updates_message(self) -> str:
-        missing = ", ".join(by_number(self._busy | self._failed.keys())) or "nobody"
+        missing = ", ".join(by_number({*self._running.learners, *self._evaluations.busy, *self._failed})) or "nobody"
         arrived, size = len(self._arrivals.buffer), self._arrivals.buffering.size
         return (
             f"version {self._newest + 1}: {arrived} of {size} updates arrived, and none in "
@@ -203,16 +213,18 @@ class BufferTraining:
 
     def appeared(self, learner: str, now: float) -> bool:
         """A running task continues. A result that the learner holds is requested if it can count."""
-        self._work.pop(learner, None)
+        for task in self._running.of(learner):
+            self._running.discard(task)
         self._failed.pop(learner, None)
         self._evaluations.returned(learner, self._learners.ready[learner].running)
         self._take_over_tasks(learner)
-        return self._open or learner in self._busy
+        return self._open or self._is_busy(learner)
 
     def lost(self, learner: str) -> None:
-        """The result of its task may still arrive."""
+        """The learner keeps its tasks, because their results may still arrive."""
+        self._evaluations.lost(learner)
 
-    def update_members(self, is_member: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
         """No round waits for learners here."""
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
@@ -241,6 +253,7 @@ class BufferTraining:
             self._emit(m.Fold(task, self._plan.weigh(report), report.batches, scale))
 
     def _take_over_tasks(self, learner: str) -> None:
+        self._maybe_idle.add(learner)
         brought = self._learners.take_reported(learner)
         for text in brought.tasks:
             task = _parsed(text)
@@ -250,7 +263,7 @@ class BufferTraining:
                 reason = "its task is no longer needed" if task is None else self.why_late(task)
                 self._emit(m.Discard(learner, text, reason))
                 continue
-            self._work.setdefault(learner, set()).add(task)
+            self._running.add(task)
             if task.base_version == self._newest:
                 self._attempts[learner] = max(self._attempts[learner], task.attempt)
             if text != brought.running:
@@ -259,28 +272,22 @@ class BufferTraining:
     def _may_count(self, task: TaskId, learner: str) -> bool:
         ours = task.learner == learner and self._learners.trains_from(task, task.base_version)
         fits = task.base_version <= self._newest and 0 < task.attempt < _ATTEMPTS
-        awaited = map(update_key, self._work.get(learner, ()))
+        awaited = map(update_key, self._running.of(learner))
         return ours and fits and not self._arrivals.too_old(task) and update_key(task) not in awaited
 
     def _drop_old(self) -> None:
         """End tasks from versions that are too old, because their results would not count, and drop results that have
         become too old while they were waiting."""
-        for task in filter(self._arrivals.too_old, self._tasks):
+        too_old = [version for version in self._running.versions if version < self._arrivals.oldest_base]
+        for task in self._running.based_on(too_old):
             self._learners.discard(task, self.why_late(task))
             self._done(task)
         for task in self._arrivals.drop_old():
             self._emit(m.Drop(task, self._arrivals.why_too_old(task)))
 
-    @property
-    def _tasks(self) -> list[TaskId]:
-        """All running tasks, ordered by learner."""
-        return [task for learner in by_number(self._work) for task in self._work[learner]]
-
     def _done(self, task: TaskId) -> None:
-        tasks = self._work.get(task.learner, set())
-        tasks.discard(task)
-        if not tasks:
-            self._work.pop(task.learner, None)
+        self._running.discard(task)
+        self._maybe_idle.add(task.learner)
 
     def _give_work(self, learner: str) -> None:
         if self._evaluations.lacks(learner) and self._evaluations.version != self._newest:
@@ -288,7 +295,7 @@ class BufferTraining:
             return
         self._attempts[learner] += 1
         task = self._learners.task(Kind.TRAIN, self._newest, learner, self._attempts[learner])
-        self._work[learner] = {task}
+        self._running.add(task)
         self._learners.selector.took_part(learner, self._newest + 1)
         self._dispatch(task)
 

@@ -96,6 +96,12 @@ class KeyExchange:
         elif position in self.shared:
             self._pass_shares(task)
 
+    def waits_for_others(self, task: TaskId) -> bool:
+        """Whether the task's learner has done its part of a step that is not complete."""
+        if self.shared is not None:
+            return False
+        return task in self._keys if self.roster is None else self._positions.get(task) in self._shares
+
     def takes_part(self, task: TaskId) -> bool:
         """Whether the task's learner can mask its update, or may be able to later."""
         if self.roster is None:

@@ -2,6 +2,9 @@
 
 Every attempt at a round is a session of secure aggregation with new keys, and therefore has new tasks: each task has
 exactly one masked update. The training for an earlier task is used for the new one.
+
+Until its sum is stored, a round stays open across sessions, and replaces missing participants like a round in the
+clear. After that, only the same contributors may repeat it.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from metisfl_controller.rounds.training.interface import BeginAgain, Close, Give
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.training.masked.key_exchange import KeyExchange
 from metisfl_controller.rounds.training.masked.opening import Opening
-from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
+from metisfl_controller.rounds.training.synchronous.protocol import RoundProtocol
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
@@ -44,16 +47,16 @@ class MaskedTraining(RoundTraining):
         """Learners that missed the exchange, or were restarted after it: they cannot deliver in this attempt."""
         self._reported_examples: dict[str, int] = {}
         """From each learner's last report. Some learners, such as Flower's clients, know it only after training."""
+        self._last_tasks: dict[str, str] = {}
+        """The task that each learner was last given in this round, in any session."""
         self._sessions = 0
         """Number of key exchanges that were started. Each has its own tasks."""
         self._attempts = 0
-        """Number of attempts at the round that is about to start again."""
+        """Number of attempts at a round that has to be repeated because its sum could not be opened."""
         self._given_up: OpenRound | None = None
-        """The last attempt, if this controller made it."""
+        """That round, if this controller ran it."""
         self._required: frozenset[str] = frozenset()
         """The contributors of an earlier sum of this round, if there was one. See `_repeat`."""
-        self._weighed_again: frozenset[str] = frozenset()
-        """The participants of a round that is about to start again only to correct their weights."""
 
     # ---- a round's course
 
@@ -64,24 +67,23 @@ class MaskedTraining(RoundTraining):
         Training is repeatable: a second sum of other learners would differ from it by single updates.
         """
         self._required = frozenset(unopened.contributors)
-        self._give_up(unopened.attempts)
-
-    def _give_up(self, attempts: int) -> None:
-        """This number of attempts at the round has failed. It has to start again, with new keys."""
-        self._attempts, self._given_up = attempts, self.round
+        self._attempts, self._given_up = unopened.attempts, self.round
         self.round, self._closed = None, True
 
     def committed(self, version: int) -> None:
         super().committed(version)
         self._attempts, self._given_up, self._required = 0, None, frozenset()
+        self._last_tasks.clear()
+
+    @property
+    def _eligible(self) -> Set[str]:
+        return super()._eligible & self._required if self._required else super()._eligible
 
     def _choose(self, number: int) -> list[str]:
-        same, self._weighed_again = self._required or self._weighed_again, frozenset()
-        ready = same.intersection(self._learners.ready)
-        if not self._required and len(ready) < self._plan.min_updates:
+        if not self._required:
             return super()._choose(number)
-        self._learners.dismiss_others(ready, number)
-        return by_number(ready)
+        self._learners.dismiss_others(self._eligible, number)
+        return by_number(self._eligible)
 
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
@@ -90,63 +92,62 @@ class MaskedTraining(RoundTraining):
         opened.attempt = self._attempts + 1
         if self._given_up is not None:
             opened.started_at = self._given_up.started_at
-            if opened.attempt == self._given_up.attempt:
-                opened.deadline_at = self._given_up.deadline_at
-            evaluation = self._given_up.evaluation
-            opened.evaluation = None if evaluation is None or evaluation.settled else evaluation
-        assert self._plan.min_contributors is not None
-        self._sessions += 1
-        session = self._learners.task(Kind.TRAIN, version, "all", self._sessions)
-        self._exchange = KeyExchange(str(session), self._plan.min_contributors, self._largest_examples, self._emit, now)
-        self._reports, self._without_keys = {}, set()
-        opened.min_updates = max(opened.min_updates, len(self._required))
+            opened.evaluation = self._given_up.evaluation
+        self._begin_session(opened, now)
         for learner in self._required - chosen:
-            opened.assign(self._learners.task(Kind.TRAIN, version, learner, self._sessions))
+            opened.assign(self._task(opened, learner))
             opened.stands(learner, Standing.LOST)
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
         if self._opening is not None:
             return self._next_opening_step(self._opening, now)
-        assert self._open is not None
-        assert self._exchange is not None
-        if self._exchange.shared is None:
-            self._advance_exchange(self._open, self._exchange, now)
-        if self._exchange.failed and self._open.having(Standing.FAILED):
-            return self._exchange_refused(self._open)
-        if self._exchange.failed or self._needs_learners_without_keys(self._open):
-            return self._exchange_again(self._open)
+        open_round, exchange = self._open, self._exchange
+        assert open_round is not None
+        assert exchange is not None
+        if exchange.shared is None:
+            self._advance_exchange(open_round, exchange, now)
+        if not last and self._exchange_needs_others(open_round, exchange):
+            return self._exchange_with_others(open_round, now)
+        if not last and (exchange.failed or self._needs_learners_without_keys(open_round, exchange)):
+            self._restart_session(open_round, now)
         step = super().next_step(now, last=last)
-        if isinstance(step, GiveUp) and self._required:
-            why = "an earlier sum of this round could not be opened, and only the same contributors may repeat it"
-            return GiveUp(step.reason, f"{step.message}; {why}")
+        if isinstance(step, GiveUp):
+            return self._explained(step, open_round)
         if not isinstance(step, Close):
             return step
-        if not self._exchange.can_open(self._reports):
+        if not exchange.can_open(self._reports):
             # In a sparse graph, this depends on who has delivered, and not only on how many.
-            self._open.min_updates = self._open.done + 1
+            open_round.min_updates = open_round.done + 1
             return super().next_step(now, last=last)
-        if max(map(self._plan.weigh, self._reports.values())) > self._exchange.largest_examples:
-            return self._weigh_again(self._open, now)
+        if max(map(self._plan.weigh, self._reports.values())) > exchange.largest_examples:
+            return None if last else self._weigh_again(open_round, now)
         return step
 
-    def _exchange_again(self, open_round: OpenRound) -> Step:
-        """New keys within the same attempt. Learners keep what they have trained."""
-        self._give_up(open_round.attempt - 1)
-        return BeginAgain()
+    def _ask_again(self, open_round: OpenRound, now: float) -> None:
+        """All updates have to be masked and sent again, so participants that have left after delivering are replaced,
+        too. Participants that only wait for the others' keys are not."""
+        delivered = [name for name in open_round.having(Standing.DONE) if name in self._learners.ready]
+        staying = [*delivered, *self._waiting_for_keys(open_round)]
+        self._restart_session(open_round, now, self._next_attempt(open_round, staying, now))
 
-    def _exchange_refused(self, open_round: OpenRound) -> Step:
-        """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
-        if open_round.attempt >= self._plan.max_attempts:
-            return GiveUp(
-                RunReason.QUORUM_NOT_REACHED,
-                f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
-                f"({open_round.failures})",
+    def _explained(self, failure: GiveUp, open_round: OpenRound) -> GiveUp:
+        """The protocol's failure, with the causes that are particular to masks."""
+        message = failure.message
+        if waiting := self._waiting_for_keys(open_round):
+            failures = f" ({open_round.failures})" if open_round.failures else ""
+            message = (
+                f"round {open_round.number}: {len(waiting)} of {len(open_round.participants)} learners exchanged keys "
+                f"in {open_round.attempt} attempts of {self._plan.round_deadline:g} s, {open_round.quorum} are needed; "
+                f"missing: {', '.join(by_number(open_round.participants.keys() - waiting))}{failures}"
             )
-        self._give_up(open_round.attempt)
-        return BeginAgain()
+        if self._required:
+            message += (
+                "; an earlier sum of this round could not be opened, and only the same contributors may repeat it"
+            )
+        return GiveUp(failure.reason, message)
 
-    def _weigh_again(self, open_round: OpenRound, now: float) -> Step:
+    def _weigh_again(self, open_round: OpenRound, now: float) -> GiveUp | None:
         """No weight is above 1, so an update of more examples than expected counts too little in this sum."""
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
@@ -156,15 +157,72 @@ class MaskedTraining(RoundTraining):
                 RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
             )
         self._emit(m.LogWarning(f"{why}, so updates are weighed and sent again; set train_examples to avoid that"))
-        self._weighed_again = frozenset(open_round.participants)
-        return self._exchange_again(open_round)
+        self._restart_session(open_round, now)
+        return None
 
-    def _needs_learners_without_keys(self, open_round: OpenRound) -> bool:
+    # ---- sessions
+
+    def _begin_session(self, open_round: OpenRound, now: float) -> None:
+        assert self._plan.min_contributors is not None
+        self._sessions += 1
+        session = str(self._task(open_round, "all"))
+        self._exchange = KeyExchange(session, self._plan.min_contributors, self._largest_examples, self._emit, now)
+        self._reports, self._without_keys = {}, set()
+        open_round.min_updates = max(self._plan.min_updates, len(self._required))
+        if open_round.evaluation is not None and open_round.evaluation.settled:
+            open_round.evaluation = None
+
+    def _restart_session(self, open_round: OpenRound, now: float, added: Set[str] = frozenset()) -> None:
+        """Discard the sum, and exchange new keys. Participants keep what they have trained."""
+        active = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST), *self._without_keys, *added}
+        self._begin_session(open_round, now)
+        self._emit(m.BeginRound(open_round.number))
+        # Absent participants get new tasks, too: an upload with the old masks must never be added to the new sum.
+        for learner in by_number(open_round.participants.keys() | added):
+            if learner not in active:
+                open_round.renew(self._task(open_round, learner), open_round.participants[learner].standing)
+            elif learner in self._learners.ready:
+                self._assign(open_round, learner)
+            else:
+                open_round.assign(self._task(open_round, learner))
+                self.lost(learner)
+
+    def _task(self, open_round: OpenRound, learner: str) -> TaskId:
+        return self._learners.task(Kind.TRAIN, open_round.base_version, learner, self._sessions)
+
+    def _waiting_for_keys(self, open_round: OpenRound) -> list[str]:
+        """The participants that cannot deliver only because others have not done their part of the exchange."""
+        assert self._exchange is not None
+        pending = (open_round.participants[name].task for name in open_round.having(Standing.PENDING))
+        return [task.learner for task in pending if self._exchange.waits_for_others(task)]
+
+    def _exchange_needs_others(self, open_round: OpenRound, exchange: KeyExchange) -> bool:
+        """Whether so many participants have failed or were removed that the rest cannot complete the exchange."""
+        if exchange.roster is not None:
+            return exchange.failed and open_round.count(Standing.FAILED) > 0
+        left = open_round.count(Standing.PENDING, Standing.LOST)
+        if not 0 < left < self._plan.min_updates or open_round.attempt >= self._plan.max_attempts:
+            return False
+        failed = open_round.having(Standing.FAILED)
+        return any(name in failed or name not in open_round.participants for name in self._eligible)
+
+    def _exchange_with_others(self, open_round: OpenRound, now: float) -> GiveUp | None:
+        """This counts as an attempt, because learners that refuse one roster usually refuse the next one, too."""
+        if open_round.attempt >= self._plan.max_attempts:
+            return GiveUp(
+                RunReason.QUORUM_NOT_REACHED,
+                f"round {open_round.number}: too few learners exchanged keys in {open_round.attempt} attempts "
+                f"({open_round.failures})",
+            )
+        self._restart_session(open_round, now, self._next_attempt(open_round, open_round.having(Standing.PENDING), now))
+        return None
+
+    def _needs_learners_without_keys(self, open_round: OpenRound, exchange: KeyExchange) -> bool:
         """Whether a quorum is out of reach without the learners that have no keys."""
         if not self._without_keys:
             return False
-        may_deliver = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)} - self._without_keys
-        return len(may_deliver) < open_round.quorum
+        others = {*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST)} - self._without_keys
+        return sum(exchange.takes_part(open_round.participants[name].task) for name in others) < open_round.quorum
 
     def _advance_exchange(self, open_round: OpenRound, exchange: KeyExchange, now: float) -> None:
         at_work = {open_round.participants[name].task for name in open_round.having(Standing.PENDING)}
@@ -179,10 +237,6 @@ class MaskedTraining(RoundTraining):
         open_round.stands(task.learner, Standing.EXCLUDED, why)
         self._without_keys.add(task.learner)
         self._learners.discard(task, why)
-
-    def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
-        self._give_up(open_round.attempt)
-        return BeginAgain()
 
     # ---- closing a round
 
@@ -289,7 +343,8 @@ class MaskedTraining(RoundTraining):
         """Give a ready learner its task for this attempt, with the earlier task that it continues."""
         assert self._exchange is not None
         brought = self._learners.take_reported(learner)
-        task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, self._sessions)
+        task = self._task(open_round, learner)
+        earlier, self._last_tasks[learner] = self._last_tasks.get(learner, ""), str(task)
         open_round.assign(task)
         self._learners.selector.took_part(learner, open_round.number)
         if str(task) in brought.tasks:
@@ -298,8 +353,7 @@ class MaskedTraining(RoundTraining):
             self._exchange.repeat(task)
             self._learners.discard_others(str(task), brought)
             return
-        before = self._given_up.participants.get(learner) if self._given_up else None
         usable = (text for text in brought.tasks if self._usable(text, learner, None))
-        continues = next(usable, str(before.task) if before else "")
+        continues = next(usable, earlier if earlier != str(task) else "")
         self._dispatch(open_round, task, continues=continues)
         self._learners.discard_others(continues, brought)

@@ -14,12 +14,7 @@ from metisfl_controller.rounds.values.training_report import TrainingReport
 
 @dataclass(frozen=True)
 class AskAgain:
-    """Give the round another attempt, with a new deadline, and add these ready learners to it."""
-
-    learners: Set[str]
-    deadline_at: float
-    candidates: Set[str] = frozenset()
-    """Further ready learners. As many are added as the selection policy allows."""
+    """Give the round another attempt, with a new deadline and replacements for the missing participants."""
 
 
 class RoundProtocol(Protocol):

@@ -2,7 +2,8 @@
 
     needed = max(m, participants − overSelect)        quorum = max(m, ⌈quorumPercent/100 · needed⌉)
 
-where m is the minimum number of updates for the aggregation rule, such as 2f + 3 for Krum, else 1.
+where m is the minimum number of updates for the aggregation rule, such as 2f + 3 for Krum, else 1. Learners
+that replace missing participants in a later attempt do not count as further participants.
 
 The round closes when the needed number of updates has arrived (Bonawitz et al. 2019, arXiv 1902.01046, section 2.2,
 also selects more devices than needed), when there is a quorum and no participant is left to wait for, or when there is
@@ -59,27 +60,19 @@ class Synchronous:
             return None
         # The deadline has passed, or no participant is left to wait for. New learners, and those that have failed, may
         # still complete the round.
-        newcomers = ready - open_round.participants.keys()
-        if open_round.never_worked and not newcomers:
+        newcomers = any(learner not in open_round.participants for learner in ready)
+        last = open_round.attempt >= self.plan.max_attempts
+        if open_round.never_worked and (last or not newcomers):
             return GiveUp(
                 RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {open_round.failures}"
             )
-        last = open_round.attempt >= self.plan.max_attempts
         failed = frozenset() if last else frozenset(open_round.having(Standing.FAILED))
         no_more_updates = open_round.no_more_updates and not failed
         if not last and (newcomers or failed & ready or (late and not no_more_updates)):
-            return self._ask_again(open_round, newcomers, ready, now)
+            return AskAgain()
         if late or no_more_updates:
             return GiveUp(RunReason.QUORUM_NOT_REACHED, self._quorum_message(open_round))
         return None
-
-    def _ask_again(self, open_round: OpenRound, newcomers: Set[str], ready: Set[str], now: float) -> AskAgain:
-        deadline_at = now + self.plan.round_deadline
-        if open_round.lacks_only_released:
-            # These participants no longer count, so they do not increase the quorum.
-            return AskAgain(frozenset(), deadline_at, candidates=newcomers)
-        idle = ready & set(open_round.having(Standing.LOST, Standing.FAILED))
-        return AskAgain(newcomers | idle, deadline_at)
 
     def _quorum_message(self, failed: OpenRound) -> str:
         done = failed.having(Standing.DONE)

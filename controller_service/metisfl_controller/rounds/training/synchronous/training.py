@@ -3,7 +3,7 @@ closes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Collection, Mapping, Set
 
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
@@ -25,6 +25,7 @@ class RoundTraining:
         self.round: OpenRound | None = None
         """Set from its first task until it is committed or abandoned."""
         self._plan = plan
+        self._is_member: Callable[[str], bool] = plan.is_member
         self._protocol = protocol
         self._learners = learners
         self._emit = emit
@@ -92,7 +93,9 @@ class RoundTraining:
 
     def _choose(self, number: int) -> list[str]:
         """The participants are the selected learners, and those that are still working on the previous round."""
-        return self._learners.choose(number, self._plan.over_select, also=self._late.keys())
+        return self._learners.choose(
+            number, self._plan.over_select, also=self._late.keys(), at_least=self._plan.min_updates
+        )
 
     def _open_round(
         self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
@@ -104,19 +107,31 @@ class RoundTraining:
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
         assert self._open is not None
-        step = self._protocol.next_step(self._open, self._learners.ready.keys(), now)
+        step = self._protocol.next_step(self._open, self._eligible, now)
         if not isinstance(step, AskAgain):
             return step
-        return None if last else self._ask_again(self._open, step)
-
-    def _ask_again(self, open_round: OpenRound, step: AskAgain) -> Step | None:
-        """Start another attempt."""
-        open_round.attempt += 1
-        open_round.deadline_at = step.deadline_at
-        drawn = self._learners.selector.choose(step.candidates, open_round.number)
-        for learner in by_number({*step.learners, *drawn}):
-            self._assign(open_round, learner)
+        if not last:
+            self._ask_again(self._open, now)
         return None
+
+    @property
+    def _eligible(self) -> Set[str]:
+        """The ready learners that may take part in the open round."""
+        return self._learners.ready.keys()
+
+    def _ask_again(self, open_round: OpenRound, now: float) -> None:
+        for learner in by_number(self._next_attempt(open_round, open_round.having(Standing.DONE), now)):
+            self._assign(open_round, learner)
+
+    def _next_attempt(self, open_round: OpenRound, staying: Collection[str], now: float) -> set[str]:
+        """Start another attempt, and return the learners that need a task for it. `staying`: the participants that need
+        no replacement. Those that have failed are asked again only if there are too few replacements."""
+        eligible, missing = self._eligible, open_round.wanted - len(staying)
+        idle = eligible - open_round.participants.keys()
+        replacements = self._learners.selector.replacements(idle, open_round.number, missing, staying)
+        open_round.next_attempt(now + self._plan.round_deadline, len(replacements))
+        failed = open_round.having(Standing.FAILED) if len(replacements) < missing else ()
+        return {name for name in (*replacements, *failed, *open_round.having(Standing.LOST)) if name in eligible}
 
     def commit(self) -> None:
         assert self.round is not None
@@ -180,9 +195,13 @@ class RoundTraining:
         return admitted
 
     def lost(self, learner: str) -> None:
-        self._stands(learner, Standing.LOST)
+        if self._open is not None and learner in self._open.participants:
+            self._open.stands(learner, Standing.LOST)
+            if self._open.participants[learner].standing is Standing.LOST and not self._is_member(learner):
+                self._open.release(learner)
 
-    def update_members(self, is_member: Callable[[str], bool]) -> None:
+    def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
+        self._is_member = is_member
         if self._open is None:
             return
         for learner in self._open.having(Standing.LOST, Standing.RELEASED):
@@ -192,7 +211,7 @@ class RoundTraining:
             elif released and is_member(learner):
                 self._open.restore(learner)
                 if learner in self._learners.ready:
-                    self._assign(self._open, learner)
+                    self.appeared(learner, now)
 
     def delivered(self, task: TaskId, report: TrainingReport, now: float) -> None:
         assert self._open is not None
