@@ -105,6 +105,7 @@ async def serve(
         keep_versions=federation.spec.controller.keep_versions,
         maker=maker_of_state(aggregation),
         federation=federation,
+        keep_initial=federation.spec.parent is not None,
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))
@@ -140,7 +141,7 @@ async def serve(
         clock=clock,
         log=log,
         open_given_model=_given_model(federation, settings, memory.directory, log),
-        requested=RequestedRound.stored(request) if request else None,
+        requested=RequestedRound.stored(request, clock()) if request else None,
     )
     try:
         await conductor.start()

@@ -242,6 +242,9 @@ class TrainingResult:
     epochs: float | None = None
     """Number of passes over the examples; by default that of `TrainingTask.batches` for `examples`."""
 
+    metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
+    """As in `Evaluation`."""
+
 
 @dataclass(frozen=True)
 class Evaluation:
@@ -252,6 +255,9 @@ class Evaluation:
 
     metrics: Mapping[str, float]
     """Finite numbers by name. Names match [A-Za-z_][A-Za-z0-9_]*; spec.termination.targetMetric refers to them."""
+
+    metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
+    """For metrics that were computed on only some of the examples: how many, which is then their weight."""
 
 
 class Learner(ABC):
@@ -287,6 +293,10 @@ class Learner(ABC):
     """What the positions of the model's inputs and outputs mean: lists of names in the model's order, such as
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
     learner whose list differs from the federation's. It gets columns and classes as text, and other lists hashed."""
+
+    has_untrained_weights: bool = True
+    """False if `initial_weights` returns weights that were trained on this learner's data. They then only describe the
+    layout, and are never sent as version 0."""
 
     def __init__(self, context: LearnerContext) -> None:
         self.context = context
@@ -329,6 +339,10 @@ class Learner(ABC):
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """The same where `train` gets the model next. Override it if both can share some of the work."""
+        return self.evaluate(weights)
+
+    def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
+        """`evaluate` for a task that only evaluates. Override it to use the task's deadline or cancellation."""
         return self.evaluate(weights)
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default

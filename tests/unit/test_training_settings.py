@@ -11,7 +11,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.training import TrainingSettings
 from metisfl_controller.conductor.requested_round import RequestedRound
-from metisfl_learner.aggregator.learner import training_request
+from metisfl_learner.aggregator.requests import training_request
 from metisfl_learner.learner import Progress, TrainingTask
 from metisfl_learner.tasks import execution
 
@@ -36,7 +36,7 @@ def test_a_field_of_the_spec_reaches_learners_directly_and_behind_an_aggregator(
     spec = TrainingSpec().model_copy(update={name: value})
     direct = received(pb.Task(round=3, training=training_of(spec, seed=11).message()))
 
-    query = training_request("id", direct, evaluate=False).model_dump(mode="json", by_alias=True)
+    query = training_request("uid", {}, direct, 0.0, evaluate=False).model_dump(mode="json", by_alias=True)
     task = pb.Task()
     RequestedRound(RoundRequest.model_validate(query), deadline_at=0.0).fill(task)
 

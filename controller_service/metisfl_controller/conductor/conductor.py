@@ -214,6 +214,11 @@ class Conductor:
             self._frozen_download = frozen_download(self.committed.store.frozen, frozen.nbytes)
         return self._frozen_download
 
+    async def replace_frozen(self, file: BinaryIO) -> None:
+        """Serve the frozen tensors of a group's parent from now on. Raises ValueError and StateError."""
+        await self.committed.replace_frozen(file)
+        self._frozen_download = None
+
     @property
     def compiling(self) -> Compiling | None:
         """Progress of compiling kernels; None if none are being compiled, also while they are loaded from the cache."""
@@ -278,6 +283,7 @@ class Conductor:
             {metric.name: metric.value for metric in evaluation.metrics},
             {metric.name: metric.value for metric in evaluation.local_baseline},
             evaluation.only_for_means,
+            {metric.name: metric.examples for metric in evaluation.metrics if metric.examples},
         )
         if learner.evaluator:
             learner.message = ""

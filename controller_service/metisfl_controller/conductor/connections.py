@@ -61,6 +61,8 @@ class Connections:
     activities: Activities = field(default_factory=Activities)
     no_aggregators: str | None = None
     """Why learners cannot be aggregators."""
+    declared: tuple[Layout, UnsentTensors] | None = None
+    """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
 
     # ---- coming
@@ -101,6 +103,7 @@ class Connections:
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
         if self.committed.layout is not None:
+            self._note_declared(learner)
             # Share one object, because thousands of equal layouts would use more memory than the connections.
             learner.layout, learner.unsent = self.committed.layout, self.committed.unsent
         learner.train_examples, learner.test_examples = ready.train_examples, ready.test_examples
@@ -225,6 +228,12 @@ class Connections:
             if message := self._layout_mismatch(learner):
                 self._end_stream(learner, StreamRefusedError(message))
                 self._mark_lost(learner, message)
+            else:
+                self._note_declared(learner)
+
+    def _note_declared(self, learner: Learner) -> None:
+        if self.declared is None and learner.layout is not None:
+            self.declared = learner.layout, learner.unsent
 
     def _layout_mismatch(self, learner: Learner) -> str | None:
         """How a learner's model differs from the federation's; None if it does not, or if one is not known yet."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from metisfl.api.requests import (
@@ -17,7 +17,7 @@ from metisfl.wire.training import TrainingSettings
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, weighted_means
+from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request
@@ -25,7 +25,7 @@ from metisfl_controller.state.requests import StoredRequest, write_request
 
 @dataclass(eq=False)
 class RequestedRound:
-    """One request, from when it came."""
+    """One request and its progress."""
 
     asked: RoundRequest
     deadline_at: float
@@ -41,14 +41,20 @@ class RequestedRound:
     """The round that was made from the model."""
 
     @classmethod
-    def stored(cls, found: StoredRequest) -> RequestedRound:
+    def stored(cls, found: StoredRequest, now: float) -> RequestedRound:
         """A request that an earlier controller received."""
-        return cls(found.request, found.deadline_at, base_version=found.base_version)
+        deadline_at = found.deadline_at
+        if deadline_at <= now:
+            # A parent that still needs the round has a new deadline too, as after `--resume`.
+            deadline_at = now + (found.request.deadline_seconds or 0.0)
+        return cls(found.request, deadline_at, base_version=found.base_version)
 
     @property
     def request(self) -> Request:
         """The request for the state machine."""
-        return Request(self.deadline_at, self.asked.train, self.asked.evaluate, self.base_version)
+        return Request(
+            self.deadline_at, self.asked.train, self.asked.evaluate, self.base_version, self.asked.overtime_seconds
+        )
 
     def fill(self, task: pb.Task) -> None:
         """Add the parent's training settings to a learner's task."""
@@ -79,26 +85,32 @@ class RequestedRound:
             message=self.failure,
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
-            evaluation=_evaluation(metrics.items()) if metrics else None,
+            evaluation=_evaluation(metrics) if metrics else None,
             result=_result(self.record) if self.record else None,
         )
 
 
-def _evaluation(metrics: Iterable[tuple[str, Mean]]) -> EvaluationSummary:
-    means = dict(metrics)
-    return EvaluationSummary(
-        examples=max(mean.examples for mean in means.values()),
-        metrics={name: mean.value for name, mean in means.items()},
-    )
+def _evaluation(means: Mapping[str, Mean]) -> EvaluationSummary:
+    examples = max(mean.examples for mean in means.values())
+    return EvaluationSummary(examples=examples, metrics=_values(means), metric_examples=_partial(means, examples))
 
 
 def _result(record: RoundRecord) -> TrainingSummary:
     reports = record.contributed.values()
-    told = weighted_means(EvaluationReport(report.examples, report.metrics) for report in reports)
+    means, examples = weighted_means(reports), sum(report.examples for report in reports)
     return TrainingSummary(
         version=record.version,
-        contributors=len(record.contributed),
-        examples=sum(report.examples for report in reports),
+        contributors=len(reports),
+        examples=examples,
         batches=sum(report.batches for report in reports),
-        metrics={name: mean.value for name, mean in told.items()},
+        metrics=_values(means),
+        metric_examples=_partial(means, examples),
     )
+
+
+def _values(means: Mapping[str, Mean]) -> dict[str, float]:
+    return {name: mean.value for name, mean in means.items()}
+
+
+def _partial(means: Mapping[str, Mean], examples: int) -> dict[str, int]:
+    return {name: mean.examples for name, mean in means.items() if mean.examples < examples}

@@ -80,7 +80,10 @@ class UploadValidator:
         found = upload.report
         self.metrics.undefined(task.learner, found.undefined_metrics)
         metrics = {metric.name: metric.value for metric in found.metrics}
-        report = self.accepted[task] = TrainingReport(found.examples, found.batches, found.seconds, metrics)
+        partial = {metric.name: metric.examples for metric in found.metrics if 0 < metric.examples < found.examples}
+        report = self.accepted[task] = TrainingReport(
+            found.examples, found.batches, found.seconds, metrics, metric_examples=partial
+        )
         if task.kind is Kind.INITIALISE:
             self.handle(m.InitialModelVerified(task))
         else:

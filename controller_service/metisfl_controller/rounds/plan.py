@@ -65,6 +65,10 @@ class Plan:
     on_request: bool = False
     """Whether rounds begin only when an aggregator asks for them, see `requests`."""
 
+    overtime_until: float = -math.inf
+    """Until when a round that is past its deadline waits for a quorum. A group has this instead of further
+    attempts, because its parent needs the result as soon as possible."""
+
     weigh: Weigh = training_examples
     selection: Selection = field(default_factory=All)
     max_attempts: int = 3

@@ -22,8 +22,17 @@ class Request:
     base_version: int | None = None
     """The version number of the model in this controller; None until it is being committed."""
 
+    overtime: float = 0.0
+    """How long the round waits for a quorum after its deadline."""
+
+    @property
+    def expires_at(self) -> float:
+        """When a round without a quorum fails."""
+        return self.deadline_at + self.overtime
+
     def plan(self, plan: Plan, now: float) -> Plan:
         """The plan for this round: `plan` with the settings of the request."""
         # A version is evaluated if it is a multiple of this number. The model in a request is never version 0.
         every = 1 if self.evaluate else sys.maxsize
-        return replace(plan, round_deadline=max(0.0, self.deadline_at - now), evaluate_every=every)
+        left = max(0.0, self.deadline_at - now)
+        return replace(plan, round_deadline=left, overtime_until=self.expires_at, evaluate_every=every)

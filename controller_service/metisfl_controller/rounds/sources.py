@@ -98,7 +98,7 @@ class RequestedRounds:
         if self.request.base_version < version:
             self._end_request()
             return Due.NOTHING
-        if now >= self.request.deadline_at:
+        if now >= self.request.expires_at:
             return Due.TIMEOUT
         return Due.ROUND if self.request.train else Due.EVALUATION
 

@@ -27,7 +27,7 @@ from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, weighted_means
+from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdate
@@ -115,7 +115,6 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
 
 def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocument:
     """One entry of `GET /v1/rounds`."""
-    reports = [EvaluationReport(c.examples, c.metrics) for c in record.contributed.values()]
     return RoundDocument(
         number=record.number,
         version=record.version,
@@ -132,7 +131,7 @@ def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocum
             "aggregate": record.aggregate_seconds,
             "commit": record.commit_seconds,
         },
-        train_metrics={name: mean.value for name, mean in weighted_means(reports).items()},
+        train_metrics={name: mean.value for name, mean in weighted_means(record.contributed.values()).items()},
         metrics=_values(committed.version_metrics, record.version),
         evaluator_metrics=_values(committed.evaluator_metrics, record.version),
         bytes_received=record.bytes_received,

@@ -9,6 +9,7 @@ from typing import Annotated, BinaryIO
 from fastapi import APIRouter, HTTPException, Query, Request, Response
 
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
+from metisfl.wire.capabilities import PROXIMAL_TERM, Need
 from metisfl.wire.layout import Buffer
 from metisfl.wire.tensor_files import MAX_HEADER_BYTES
 from metisfl_controller.conductor.conductor import Conductor
@@ -23,12 +24,27 @@ def request_routes(conductor: Conductor) -> APIRouter:
         if committed.layout is None:
             raise HTTPException(404, "no model version has been committed yet")
         frozen = committed.unsent.frozen
+        declared, unsent = conductor.connections.declared or (None, committed.unsent)
         return TensorsDocument(
             sent=[tensor.name for tensor in committed.layout.tensors],
             not_trainable=[tensor.name for tensor in committed.layout.tensors if not tensor.trainable],
             frozen=[tensor.name for tensor in frozen.layout.tensors] if frozen else [],
             ties=dict(committed.unsent.ties),
+            declared=[tensor.name for tensor in declared.tensors] if declared else [],
+            declared_ties=dict(unsent.ties),
         )
+
+    @routes.put("/v1/tensors/frozen", summary="Replace the frozen tensors by those in the body", status_code=204)
+    async def replace_frozen(request: Request) -> Response:
+        if committed.unsent.frozen is None or committed.outcome is not None:
+            raise HTTPException(409, "there is no running federation with frozen tensors")
+        with tempfile.TemporaryFile(dir=committed.store.directory) as file:
+            await _receive(request, file, committed.unsent.frozen.nbytes + MAX_HEADER_BYTES)
+            try:
+                await conductor.replace_frozen(file)
+            except (ValueError, TypeError) as error:
+                raise HTTPException(422, f"the frozen tensors cannot be used: {error}") from error
+        return Response(status_code=204)
 
     @routes.get("/v1/rounds/requested", summary="The round that was requested last")
     async def requested() -> RequestedRoundDocument:
@@ -39,7 +55,8 @@ def request_routes(conductor: Conductor) -> APIRouter:
     @routes.post("/v1/rounds", summary="Make a round from the model in the body, a safetensors file", status_code=202)
     async def request_round(request: Request, asked: Annotated[RoundRequest, Query()]) -> RequestedRoundDocument:
         before = conductor.requests.current
-        if before is None or before.asked.id != asked.id or before.failure:
+        if before is None or before.asked.id != asked.id or (before.failure and await _may_repeat()):
+            _require_capabilities(asked)
             conductor.requests.request_round(asked, await _model(request))
         return await requested()
 
@@ -47,6 +64,20 @@ def request_routes(conductor: Conductor) -> APIRouter:
     async def end(asked: EndRequest) -> Response:
         conductor.requests.end_federation(asked)
         return Response(status_code=204)
+
+    async def _may_repeat() -> bool:
+        """Not after a masked sum could not be opened. It may still become known, and a second sum of the same trainings
+        with other contributors would differ from it by single updates."""
+        return await committed.in_store(committed.store.masked_sum) is None
+
+    def _require_capabilities(asked: RoundRequest) -> None:
+        """The spec of a site's group does not follow changes of its parent's, so a request may need more."""
+        needs = conductor.connections.needs
+        if asked.proximal_mu and all(need.capability != PROXIMAL_TERM for need in needs):
+            need = Need(
+                PROXIMAL_TERM, f"the parent's training.proximalMu is {asked.proximal_mu}", "set proximalMu to 0"
+            )
+            conductor.connections.require_capabilities([*needs, need])
 
     async def _model(request: Request) -> Buffer:
         layout, unsent = committed.layout, committed.unsent

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, BinaryIO
 
@@ -57,6 +58,7 @@ _After = Annotated[
     ),
 ]
 _Since = Annotated[int, Query(ge=0, le=_MAX_NUMBER, description="Only this version and later ones")]
+_SentOnly = Annotated[bool, Query(alias="sentOnly", description="Only the tensors that are sent in every round")]
 _Limit = Annotated[int, Query(ge=1, le=1000, description="Maximum number of entries")]
 _AfterActivity = Annotated[int, Query(ge=0, le=_MAX_NUMBER, description="Only entries with higher numbers")]
 _ActivityLimit = Annotated[int, Query(ge=1, le=MAX_ACTIVITIES, description="Maximum number of entries")]
@@ -153,8 +155,10 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         response_class=FileResponse,
         responses=_content(_BINARY, _404="No such version is stored", _422="This is not a version"),
     )
-    async def model(version: Annotated[str, _VERSION]) -> Response:
+    async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False) -> Response:
         stored = _find(await committed.in_store(store.stored), version, committed.outcome)
+        if sent_only:
+            stored = replace(stored, whole=None)
         name, headers = f"{conductor.federation.metadata.name}-{stored.file}", _headers(stored)
         content = await asyncio.to_thread(store.published, stored)
         if isinstance(content, Path):

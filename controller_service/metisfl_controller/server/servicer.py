@@ -8,16 +8,19 @@ be sent again.
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
 
 import grpc
 from google.protobuf.message import DecodeError
 
+from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import secure_aggregation_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS, MAX_HELD_TASKS, PROTOCOL_VERSION
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.connections import StreamRefusedError, TaskStream
@@ -77,6 +80,8 @@ class Servicer:
             secure_aggregation=secure_aggregation_of(self._conductor.federation.spec),
         )
         self._conductor.transport.tell(terms)
+        if request.framework == AGGREGATOR:
+            terms.group_settings = json.dumps(inherited_settings(self._conductor.federation.spec, at_site=True))
         return terms
 
     async def leave(self, request: pb.LeaveRequest, context: Context) -> pb.LeaveResponse:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Set
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
+from typing import BinaryIO, TypeVar
 
 from metisfl.api.warnings import WarningReason
 from metisfl.host.disks import disk_errors
@@ -24,6 +24,7 @@ from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import RecordMetrics
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.store import Store
@@ -75,6 +76,7 @@ class CommittedState:
 
     async def load(self) -> Snapshot:
         """Load the state of an earlier controller. Raises StateError."""
+        await self.in_store(lambda: finish_replacement(self.store))
         snapshot = await self.in_store(self.store.snapshot)
         self.incarnation, self.latest, self.outcome = snapshot.incarnation, snapshot.latest, snapshot.outcome
         if snapshot.layout is not None:
@@ -147,6 +149,12 @@ class CommittedState:
 
     async def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors) -> StoredVersion:
         return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent))
+
+    async def replace_frozen(self, file: BinaryIO) -> None:
+        """See `frozen_replacement`. Raises ValueError and StateError."""
+        await self.in_store(lambda: replace_frozen(self.store, file))
+        snapshot = await self.in_store(self.store.snapshot)
+        self.unsent, self.latest = snapshot.unsent, snapshot.latest
 
     async def commit_round(
         self, stored: StoredVersion, record: RoundRecord, state: StoredState | None, keep: Set[int]

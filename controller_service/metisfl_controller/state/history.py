@@ -63,13 +63,15 @@ class RoundHistory:
             return []
         contributed: dict[int, dict[str, TrainingReport]] = {}
         lost: dict[int, list[str]] = {}
-        for number, learner, standing, examples, batches, seconds, metrics in self._database.execute(
-            "SELECT round, learner, standing, examples, batches, seconds, metrics FROM participants "
-            "WHERE round BETWEEN ? AND ? ORDER BY learner",
+        for number, learner, standing, examples, batches, seconds, metrics, weights in self._database.execute(
+            "SELECT round, learner, standing, examples, batches, seconds, metrics, weights FROM participants "
+            "LEFT JOIN metric_examples USING (round, learner) WHERE round BETWEEN ? AND ? ORDER BY learner",
             (rows[0]["number"], rows[-1]["number"]),
         ):
             if standing == "contributed":
-                report = TrainingReport(examples, batches, seconds, json.loads(metrics))
+                report = TrainingReport(
+                    examples, batches, seconds, json.loads(metrics), metric_examples=json.loads(weights or "{}")
+                )
                 contributed.setdefault(number, {})[learner] = report
             else:
                 lost.setdefault(number, []).append(learner)
@@ -120,6 +122,14 @@ class RoundHistory:
                     for learner, c in record.contributed.items()
                 ),
                 *((record.number, learner, "lost", 0, 0, 0.0, "{}") for learner in record.lost),
+            ],
+        )
+        self._database.executemany(
+            "INSERT OR REPLACE INTO metric_examples (round, learner, weights) VALUES (?, ?, ?)",
+            [
+                (record.number, learner, json.dumps(report.metric_examples))
+                for learner, report in record.contributed.items()
+                if report.metric_examples
             ],
         )
         self._database.executemany(

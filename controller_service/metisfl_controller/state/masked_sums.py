@@ -88,6 +88,7 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
             "tasks": [str(task) for task in masked.tasks],
         },
         "shared": sorted(masked.shared),
+        "metricExamples": {task.learner: dict(masked.reports[task].metric_examples) for task in commit.tasks},
         "reports": [
             [report.examples, report.batches, report.seconds, dict(report.metrics)]
             for report in (masked.reports[task] for task in commit.tasks)
@@ -115,6 +116,9 @@ def _read(found: Mapping[str, Any]) -> MaskedSum:
         ),
         tasks=tuple(map(TaskId.parse, roster["tasks"])),
         shared=frozenset(found["shared"]),
-        reports={task: TrainingReport(*values) for task, values in zip(tasks, found["reports"], strict=True)},
+        reports={
+            task: TrainingReport(*values, metric_examples=found.get("metricExamples", {}).get(task.learner, {}))
+            for task, values in zip(tasks, found["reports"], strict=True)
+        },
         largest_examples=found["largestExamples"],
     )

@@ -62,6 +62,14 @@ CREATE TABLE IF NOT EXISTS participants (
   PRIMARY KEY (round, learner)
 );
 
+-- The weights of training metrics that cover only some of a participant's examples, as a JSON object.
+CREATE TABLE IF NOT EXISTS metric_examples (
+  round   INTEGER NOT NULL,
+  learner TEXT NOT NULL,
+  weights TEXT NOT NULL,
+  PRIMARY KEY (round, learner)
+) WITHOUT ROWID;
+
 -- Tasks whose results are in a version. With protocol Asynchronous, a learner can have several in one version.
 CREATE TABLE IF NOT EXISTS tasks (
   id      TEXT PRIMARY KEY,

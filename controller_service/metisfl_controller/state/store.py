@@ -67,6 +67,7 @@ class Store:
     With `federation`, its fixed fields are checked against those of the state, and recorded.
 
     The files of the newest `keep_versions` versions are kept. If this changes, it takes effect with the next commit.
+    With `keep_initial`, version 0 is kept too: it is the only model of a group that may be sent without masks.
     """
 
     def __init__(
@@ -79,10 +80,12 @@ class Store:
         keep_versions: int = 3,
         maker: str = "",
         federation: Federation | None = None,
+        keep_initial: bool = False,
     ) -> None:
         self.directory = directory
         self.keep_versions = keep_versions
         self._checkpoints = checkpoints
+        self._always_kept = {0} if keep_initial else set()
         if (directory / UNFINISHED).exists():
             raise StateError(
                 f"an archive was not completely unpacked in {directory}: restore it again, into another directory"
@@ -157,6 +160,7 @@ class Store:
             for table in (
                 "tasks WHERE version",
                 "participants WHERE round",
+                "metric_examples WHERE round",
                 "rounds WHERE version",
                 "evaluations WHERE version",
                 "learner_evaluations WHERE version",
@@ -325,6 +329,17 @@ class Store:
             self._versions.insert(stored)
         return stored
 
+    def record_unsent(self, layout: Layout, unsent: UnsentTensors) -> None:
+        """The file with the frozen tensors was replaced, which changes the published file of every stored version."""
+        self._versions.use(layout, unsent)
+        published = {stored.version: self._versions.describe(self.path(stored)) for stored in self.stored()}
+        with self._transaction():
+            self._versions.insert_unsent(unsent)
+            self._database.executemany(
+                "UPDATE published SET sha256 = ? WHERE version = ?",
+                [(file.sha256, version) for version, file in published.items() if file is not None],
+            )
+
     def write_model(self, version: int, layout: Layout, model: Buffer) -> StoredVersion:
         """Write the file of a version that will be committed."""
         if not self._checkpoints:
@@ -354,7 +369,7 @@ class Store:
                 write_warnings(self._database, warnings)
             self._masked_sums.forget()
         self._masked_sums.clean()
-        self._prune(keep)
+        self._prune(keep | self._always_kept)
 
     def write_masked_sum(self, masked: MaskedSum, content: Buffer) -> None:
         """Before learners are asked to open it."""

@@ -68,9 +68,11 @@ class ControllerClient(Generic[R]):
     def models(self) -> list[ModelDocument]:
         return self._read(Request("GET", "/v1/models"), list[ModelDocument])
 
-    def open_model(self, version: int | None = None) -> R:
-        """A version as a safetensors file; by default the published one, or else the newest."""
-        return self._open(Request("GET", f"/v1/models/{'latest' if version is None else version}"))
+    def open_model(self, version: int | None = None, *, sent_only: bool = False) -> R:
+        """A version as a safetensors file; by default the published one, or else the newest. `sent_only`: only the
+        tensors that are sent in every round are needed."""
+        path = f"/v1/models/{'latest' if version is None else version}"
+        return self._open(Request("GET", path, {"sentOnly": "true"} if sent_only else {}))
 
     def save_model(self, target: Path, version: int | None = None) -> int:
         """Save and verify that file. Returns its size in bytes. Also raises DownloadError and OSError."""
@@ -90,6 +92,10 @@ class ControllerClient(Generic[R]):
 
     def tensors(self) -> TensorsDocument:
         return self._read(Request("GET", "/v1/tensors"), TensorsDocument)
+
+    def replace_frozen(self, tensors: Iterable[bytes]) -> None:
+        """Replace the group's frozen tensors by those in a safetensors file."""
+        self._send(Request("PUT", "/v1/tensors/frozen", body=tensors))
 
     def requested_round(self) -> RequestedRoundDocument | None:
         """The round that was requested last, if any."""

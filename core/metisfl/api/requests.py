@@ -2,7 +2,7 @@
 
 `POST /v1/rounds` takes a `RoundRequest` as its query and a model as its body, a safetensors file.
 `GET /v1/rounds/requested` answers with a `RequestedRoundDocument`, and `GET /v1/tensors` with a
-`TensorsDocument`.
+`TensorsDocument`. `PUT /v1/tensors/frozen` takes the parent's frozen tensors as a safetensors file.
 """
 
 from __future__ import annotations
@@ -32,6 +32,9 @@ class RoundRequest(_Document):
     deadline_seconds: Annotated[float, Field(gt=0)] | None = None
     """How long the round may take; by default as the federation's protocol says."""
 
+    overtime_seconds: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
+    """How much longer a round without a quorum at its deadline may take. It closes as soon as it has one."""
+
     round: Annotated[int, Field(ge=0)] = 0
     """The parent's."""
 
@@ -43,11 +46,17 @@ class RoundRequest(_Document):
     seed: Annotated[int, Field(ge=0)] = 0
 
 
+_MetricExamples = Annotated[
+    dict[str, int], Field(description="Examples behind each metric that only some of the learners have reported")
+]
+
+
 class EvaluationSummary(_Document):
     """Example-weighted means over the learners."""
 
     examples: int
     metrics: dict[str, float]
+    metric_examples: _MetricExamples = {}
 
 
 class TrainingSummary(_Document):
@@ -58,10 +67,11 @@ class TrainingSummary(_Document):
     examples: int = Field(description="Sum over the contributors, and so the weight of the model")
     batches: int = Field(description="Likewise")
     metrics: dict[str, float] = Field(description="Example-weighted means of what learners reported for training")
+    metric_examples: _MetricExamples = {}
 
 
 class RequestedRoundDocument(_Document):
-    """How the round stands that was requested last."""
+    """The status of the round that was requested last."""
 
     id: str
     ended: bool = False
@@ -73,12 +83,22 @@ class RequestedRoundDocument(_Document):
 
 
 class TensorsDocument(_Document):
-    """Names of a model's tensors, each in its place in the model."""
+    """Names of a model's tensors, in the model's order."""
 
     sent: list[str] = Field(description="In each round")
     not_trainable: list[str] = Field(default=[], description="Those of them that are not trained")
     frozen: list[str] = Field(default=[], description="They never change, and are sent once")
     ties: dict[str, str] = Field(default={}, description="From second names, which are not sent, to first ones")
+    declared: list[str] = Field(
+        default=[], description="All tensors that are not frozen, as the learners list them; empty until one is ready"
+    )
+    declared_ties: dict[str, str] = Field(default={}, description="The learners' ties, also those that are sent twice")
+
+    @property
+    def sent_as(self) -> dict[str, str]:
+        """For each tensor that is not frozen, in the learners' order, the name under which it is sent."""
+        names = self.declared or [*self.sent, *(name for name, first in self.ties.items() if first in self.sent)]
+        return {name: self.ties.get(name, name) for name in names}
 
 
 class EndRequest(_Document):

@@ -2,25 +2,24 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from metisfl.display.interface import Display
 from metisfl.federation.groups import ENTRYPOINT, LEARNERS
+from metisfl.federation.site_terms import SiteTerms
 from metisfl.host.platforms import usable_processors
-from metisfl.local.folder.marker import MARKER
+from metisfl.local.folder.marker import MARKER, RunIdentity
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.plan import HostSettings
 from metisfl.local.processes.group import Launch
 from metisfl.local.results.outcome import Outcome
 from metisfl.local.run import run_federation
 from metisfl.local.session import Limits
-from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, parse_federation
+from metisfl.spec import Federation, LearnerGroup
 from metisfl.variables import LearnerVariable
 
 OTHERS = "others"
@@ -46,28 +45,12 @@ class SiteGroup:
     listen: str | None
     import_path: Path
 
-    def federation(self, terms: Mapping[str, Any], parent: str) -> Federation:
-        """The group's federation, from what `metisfl_learner.aggregator.terms` prints and the aggregator's group."""
-        groups: list[dict[str, Any]] = [{"name": LEARNERS, "replicas": self.learners}] if self.learners else []
-        if self.others:
-            groups.append({"name": OTHERS, "external": True, "maxLearners": self.others})
-        return parse_federation(
-            {
-                "apiVersion": f"{API_GROUP}/{API_VERSION}",
-                "kind": KIND,
-                "metadata": {"name": terms["federation"]},
-                "spec": {
-                    "learner": {"entrypoint": self.entrypoint, "parameters": terms["parameters"]},
-                    "learnerGroups": groups,
-                    "parent": {
-                        "federation": terms["federation"],
-                        "group": parent,
-                        "ordinal": int(terms["learner"].rpartition("-")[2]),
-                        "partition": terms["partition"],
-                    },
-                },
-            }
-        )
+    @property
+    def members(self) -> list[LearnerGroup]:
+        """Not validated here: the group's Federation is, with messages for users."""
+        here = LearnerGroup.model_construct(name=LEARNERS, replicas=self.learners)
+        elsewhere = LearnerGroup.model_construct(name=OTHERS, external=True, max_learners=self.others)
+        return [group for group, size in ((here, self.learners), (elsewhere, self.others)) if size]
 
 
 def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Display) -> Outcome:
@@ -77,13 +60,13 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     """
     state = Path(variables[LearnerVariable.STATE_DIR])
     folder = RunFolder(state / "group")
-    terms = {**_terms(variables)}
-    # Parameters of the site override those of the federation.
-    terms["parameters"] = {**terms["parameters"], **json.loads(variables[LearnerVariable.PARAMETERS])}
-    federation = site.federation(terms, variables[LearnerVariable.GROUP])
-    uid = folder.prepare(federation, resume=(folder.root / MARKER).exists())
+    terms = _request_terms(variables).for_size(site.learners + site.others)
+    federation = terms.federation(site.entrypoint, site.members)
+    uid = prepare_folder(folder, federation, terms)
+    for message in terms.warnings.values():
+        display.note(f"warning: {message}")
     aggregator = Launch(
-        terms["learner"],
+        f"{terms.parent.group}-{terms.parent.ordinal}",
         (sys.executable, "-P", "-m", "metisfl_learner"),
         {
             **variables,
@@ -106,10 +89,31 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
     )
 
 
-def _terms(variables: Mapping[str, str]) -> Mapping[str, Any]:
+def prepare_folder(folder: RunFolder, federation: Federation, terms: SiteTerms) -> str:
+    """Resume the group in a subfolder of the aggregator's state directory, or start one. Returns its uid.
+
+    If the parent was restored from an earlier federation, the group continues that one's group in the same way. The
+    group of an unrelated federation is moved aside, so that nothing it has trained reaches this one. In both cases the
+    learners keep their state directories, like a learner without an aggregator.
+    """
+    state = folder.root.parent
+    before, run = SiteTerms.saved(state), RunIdentity.of(folder.root)
+    earlier = None
+    if run is not None and before is not None and before.federation_uid != terms.federation_uid:
+        if before.federation_uid in terms.earlier_uids:
+            folder.renew_identity(federation)
+        else:
+            earlier = RunFolder(folder.root.rename(f"{folder.root}-{run.uid}"))
+    terms.save(state)
+    uid = folder.prepare(federation, resume=(folder.root / MARKER).exists())
+    if earlier is not None and earlier.learner_states.exists():
+        earlier.learner_states.rename(folder.learner_states)
+    return uid
+
+
+def _request_terms(variables: Mapping[str, str]) -> SiteTerms:
     command: Sequence[str] = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
-    asked = subprocess.run(command, env=dict(variables), stdout=subprocess.PIPE, text=True, check=False)
+    asked = subprocess.run(command, env=dict(variables), stdout=subprocess.PIPE, check=False)
     if asked.returncode:
         raise TermsError(asked.returncode)
-    terms: Mapping[str, Any] = json.loads(asked.stdout)
-    return terms
+    return SiteTerms.model_validate_json(asked.stdout)

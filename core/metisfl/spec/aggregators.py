@@ -30,7 +30,7 @@ LEVEL_LENGTH = 10
 """What each further level adds to these names."""
 
 
-class PlaceSpec(SpecModel):
+class PartitionSpec(SpecModel):
     """A partition of the data."""
 
     index: Annotated[int, Field(ge=0, lt=100_000)]
@@ -53,7 +53,7 @@ class ParentSpec(SpecModel):
     ordinal: Annotated[int, Field(ge=0, lt=10_000)] = 0
     """Number of the aggregator in that group, from 0."""
 
-    partition: PlaceSpec = PlaceSpec(index=0, count=1)
+    partition: PartitionSpec = PartitionSpec(index=0, count=1)
     """Partition of the parent's data that the learners divide among themselves."""
 
 

@@ -14,8 +14,8 @@ from metisfl.api.transport import ControllerApiError, HttpTransport, Response
 from metisfl.wire import tensor_files
 from metisfl_learner.learner import Weights
 
-TIMEOUT_SECONDS = 60.0
-"""For a response, and for each part of it."""
+TIMEOUT_SECONDS = 600.0
+"""For each part of a response. The controller may first have to write a large pretrained model to its disk."""
 
 
 def group_client(connections: httpx.Client, endpoints: Path, token: Path) -> ControllerClient[Response]:
@@ -38,6 +38,8 @@ def as_file(weights: Weights) -> Iterator[bytes]:
 
 def read_model(response: Response, folder: Path | None) -> Weights:
     """The tensors in a response, read-only. They are mapped from a temporary file in `folder`."""
+    if folder is not None:
+        folder.mkdir(parents=True, exist_ok=True)
     with response, tempfile.TemporaryFile(dir=folder) as file:
         file.writelines(response.chunks())
         file.flush()

@@ -4,43 +4,28 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+import weakref
 from pathlib import Path
 
-import xxhash
-
 from metisfl.api import FederationState
-from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest
-from metisfl.api.transport import ControllerApiError, StatusError, http_client
+from metisfl.api.requests import EndRequest, RequestedRoundDocument
+from metisfl.api.transport import http_client
+from metisfl.federation.site_terms import SiteTerms
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.rpc import AGGREGATOR
-from metisfl.wire.training import TrainingSettings
-from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client, read_model
+from metisfl_learner.aggregator.group import Group, GroupError, is_complete
+from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client
+from metisfl_learner.aggregator.requests import evaluation_request, training_request
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
     Learner,
     LearnerContext,
     Progress,
-    TaskCancelled,
     TrainingResult,
     TrainingTask,
     Weights,
 )
-from metisfl_learner.user_code.checks import DivergedError
-
-LONGEST_PAUSE = 0.5
-"""Seconds between two looks at the group's round. They are shorter at first, so that short rounds are not prolonged."""
-
-SILENT_SECONDS = 300.0
-"""How long the group's controller may not answer before its round is given up."""
-
-TOLD_EVERY = 30.0
-"""Seconds between two lines in the log about what is waited for."""
-
-
-class RoundFailedError(DivergedError):
-    """The group's round has no result; another one may have."""
 
 
 class Aggregator(Learner):
@@ -51,154 +36,107 @@ class Aggregator(Learner):
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
-        endpoints, token = (Path(os.environ[name]) for name in (Variable.ENDPOINT_FILE, Variable.API_TOKEN_FILE))
-        self._controller = group_client(http_client(TIMEOUT_SECONDS), endpoints, token)
-        self._wait("the group's first model", self._has_model)
-        document, tensors = self._controller.federation(), self._controller.tensors()
-        self.train_examples = sum(learner.train_examples for learner in document.learners)
-        self.test_examples = sum(learner.test_examples for learner in document.learners)
-        self.ties = tensors.ties
-        self._sent, self._frozen = tensors.sent, tensors.frozen
-        second = {name: first for name, first in tensors.ties.items() if first in tensors.sent}
-        self._names = [*self._sent, *second]
-        """Of the tensors that rounds change, tied ones under both names."""
-        unchanged = set(tensors.not_trainable)
-        self.not_trainable = {name for name in self._names if second.get(name, name) in unchanged}
+        connections = http_client(TIMEOUT_SECONDS)
+        weakref.finalize(self, connections.close)
+        self._controller = group_client(connections, *self._controller_files())
+        self._group = Group(self._controller, context)
+        self._begun: Progress | None = None
+        """Identifies the task whose round `evaluate_before_training` has started."""
+        _warn_of_site_terms(context)
 
-    def _has_model(self) -> bool:
-        return self._controller.federation().global_model is not None
+        status = self._group.wait_until_ready()
+        self.train_examples = sum(learner.train_examples for learner in status.learners)
+        # With 0, learners that are still missing would never be asked to evaluate.
+        self.test_examples = sum(learner.test_examples for learner in status.learners) or int(not is_complete(status))
+        self._tensors = tensors = self._group.call(self._controller.tensors)
+        self.ties = {**tensors.ties, **tensors.declared_ties}
+        untrained = set(tensors.not_trainable)
+        self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
+        # Earlier releases removed a group's version 0 like any other old version.
+        self.has_untrained_weights = any(model.version == 0 for model in self._group.call(self._controller.models))
 
-    def _wait(self, what: str, condition: Callable[[], bool]) -> None:
-        """The session goes on meanwhile, and the process can be ended."""
-        told = time.monotonic()
-        while True:
-            try:
-                if condition():
-                    return
-                state = self._controller.federation().message
-            except ControllerApiError as error:
-                state = f"its controller does not answer yet ({type(error).__name__})"
-            if time.monotonic() - told > TOLD_EVERY:
-                told = time.monotonic()
-                self.context.logger.info("waiting for %s: %s", what, state)
-            time.sleep(LONGEST_PAUSE / 5)
+    def _controller_files(self) -> tuple[Path, Path]:
+        return Path(os.environ[Variable.ENDPOINT_FILE]), Path(os.environ[Variable.API_TOKEN_FILE])
 
     # ---- the model
 
-    def _model(self, version: int | None = None) -> Weights:
-        return read_model(self._controller.open_model(version), self.context.state_dir)
-
     def initial_weights(self) -> Weights:
-        arrays = self._model()
-        return {name: arrays[name] for name in self._names}
+        return self._weights(0 if self.has_untrained_weights else None)
 
     def frozen_weights(self) -> Weights:
-        if not self._frozen:
-            return {}
-        arrays = self._model()
-        return {name: arrays[name] for name in self._frozen}
+        return self._frozen(self._group.model(sent_only=False)) if self._tensors.frozen else {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
-        raise RuntimeError(
-            "the frozen tensors of this group's learners have other values than the federation's: have all learners "
-            "load the same pretrained model"
-        )
+        """The group's learners fetch them from their controller with their next task."""
+        if not self._tensors.declared:
+            raise RuntimeError(
+                "the group's learners have other frozen tensors than the federation, and the group's controller is of "
+                "a release that cannot pass them on: upgrade it, or have all learners load the same pretrained model"
+            )
+        self._group.call(lambda: self._controller.replace_frozen(as_file(self._frozen(weights))))
+
+    def _weights(self, version: int | None) -> Weights:
+        arrays = self._group.model(version)
+        return {name: arrays[sent_as] for name, sent_as in self._tensors.sent_as.items()}
+
+    def _sent(self, weights: Weights) -> Weights:
+        return {name: weights[name] for name in self._tensors.sent}
+
+    def _frozen(self, weights: Weights) -> Weights:
+        return {name: weights[name] for name in self._tensors.frozen}
 
     # ---- rounds
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        asked = RoundRequest(id=f"evaluate/{_digest(weights)}", train=False)
-        return self._evaluation(self._follow(asked, weights, Progress(), lambda found: found.ended))
+        return self.evaluate_without_training(weights, Progress())
+
+    def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
+        request = evaluation_request(weights, progress.deadline, time.monotonic())
+        return self._evaluation(self._group.run(request, self._sent(weights), progress))
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
-        """The round begins, and the learners go on with their training."""
-        asked = self._request(weights, task, evaluate=True)
-        return self._evaluation(
-            self._follow(asked, weights, task.progress, lambda found: found.ended or found.evaluation is not None)
-        )
+        """Start the group's round. Its learners continue with their training after this has returned."""
+        self._begun = task.progress
+        request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
+        return self._evaluation(self._group.run(request, self._sent(weights), task.progress, until_evaluated=True))
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        asked = self._request(weights, task, evaluate=False)
-        found = self._follow(asked, weights, task.progress, lambda found: found.ended).result
-        if found is None:
-            raise RoundFailedError("the group's controller has evaluated the model and not trained it")
+        request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=False)
+        is_new = task.progress is not self._begun
+        result = self._group.run(request, self._sent(weights), task.progress, repeat_failed=is_new).result
+        if result is None:
+            raise GroupError("the group's controller has evaluated the model and not trained it")
         self.context.logger.info(
-            "round %d: %d learners trained on %d examples", task.round, found.contributors, found.examples
+            "round %d: %d learners trained on %d examples", task.round, result.contributors, result.examples
         )
-        arrays = self._model(found.version)
         return TrainingResult(
-            {name: arrays[name] for name in self._names},
-            examples=found.examples,
-            batches=found.batches,
-            metrics=found.metrics,
+            self._weights(result.version),
+            examples=result.examples,
+            batches=result.batches,
+            metrics=result.metrics,
             epochs=float(task.epochs),
+            metric_examples=result.metric_examples,
         )
 
     def federation_ended(self, reason: str) -> None:
-        self._controller.end(
-            EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
-        )
-
-    def _request(self, weights: Weights, task: TrainingTask, *, evaluate: bool) -> RoundRequest:
-        # The id is the same for both calls, and after a restart of this process.
-        return training_request(
-            f"{self.context.federation_uid}/{task.round}/{_digest(weights)}", task, evaluate=evaluate
-        )
+        end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        self._group.call(lambda: self._controller.end(end))
 
     def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
-        if found.evaluation is None:
+        if (means := found.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
-        return Evaluation(found.evaluation.examples, found.evaluation.metrics)
-
-    def _follow(
-        self,
-        asked: RoundRequest,
-        weights: Weights,
-        progress: Progress,
-        done: Callable[[RequestedRoundDocument], bool],
-    ) -> RequestedRoundDocument:
-        """Have the round made, unless it is under way, and wait until it is `done`. Raises RoundFailedError and
-        TaskCancelled."""
-        pause, heard, again = 0.01, time.monotonic(), True
-        while True:
-            try:
-                found = self._controller.requested_round()
-                # One that has failed is made again once the parent asks again.
-                if found is None or found.id != asked.id or (found.message and again):
-                    found = self._controller.request_round(asked, as_file({name: weights[name] for name in self._sent}))
-            except StatusError as error:
-                raise RoundFailedError(f"the group's controller has refused the round: {error}") from error
-            except ControllerApiError as error:
-                # It starts again, and goes on with the round.
-                if time.monotonic() - heard > SILENT_SECONDS:
-                    raise RoundFailedError(f"the group's controller does not answer: {error}") from error
-            else:
-                heard, again = time.monotonic(), False
-                if found.message:
-                    raise RoundFailedError(f"the group's round has failed: {found.message}")
-                if done(found):
-                    return found
-                progress.fraction = found.contributions / max(1, found.participants)
-            if progress.cancelled:
-                raise TaskCancelled
-            time.sleep(pause)
-            pause = min(1.2 * pause, LONGEST_PAUSE)
+        return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples)
 
 
-def training_request(request_id: str, task: TrainingTask, *, evaluate: bool) -> RoundRequest:
-    """The request that passes a task of the parent on to the group."""
-    return RoundRequest(
-        id=request_id,
-        evaluate=evaluate,
-        deadline_seconds=None if task.deadline is None else max(task.deadline - time.monotonic(), 1.0),
-        round=task.round,
-        **TrainingSettings.of(task).arguments(),
-    )
-
-
-def _digest(weights: Weights) -> str:
-    digest = xxhash.xxh3_128()
-    for name, array in weights.items():
-        digest.update(name.encode())
-        digest.update(array.data)
-    return digest.hexdigest()
+def _warn_of_site_terms(context: LearnerContext) -> None:
+    """At an external site, report how the running group differs from what the federation asks for."""
+    terms = SiteTerms.saved(context.state_dir) if context.state_dir else None
+    if terms is None:
+        return
+    for reason, message in terms.warnings.items():
+        context.warn(reason, message)
+    if (terms.federation_uid, terms.parameters) != (context.federation_uid, dict(context.parameters)):
+        context.warn(
+            "GroupOutdated",
+            "the federation has changed, and the group still uses its earlier parameters: run `metisfl join` again",
+        )

@@ -1,6 +1,6 @@
 """`python -m metisfl_learner.aggregator.terms`: asks the controller for an aggregator's terms and prints them as JSON.
 
-An aggregator at an external site must know the learners' parameters and its partition before its group can start. The
+An aggregator at an external site must know them before its group can start (`metisfl.federation.site_terms`). The
 settings are those of the aggregator, which then uses the certificate that this process enrolled for.
 """
 
@@ -10,12 +10,18 @@ import asyncio
 import json
 import os
 import sys
+from collections.abc import Mapping
+from typing import Any
 
 import grpc
 import grpc.aio
+import numpy as np
 
+from metisfl.federation.inheritance import CLIP_NORM, MASKS
+from metisfl.federation.site_terms import SiteTerms
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
+from metisfl.spec.aggregators import ParentSpec, PartitionSpec
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
@@ -25,25 +31,54 @@ from metisfl_learner.learner import Capability
 from metisfl_learner.process.run import certificates, join_request
 from metisfl_learner.process.settings import Settings
 
+_OLDER_CONTROLLER = (
+    "the federation's controller is of an older release, which sends no settings for groups: quorumPercent, "
+    "minContributors and, without secure aggregation, clipNorm are not applied within this group"
+)
+
 
 def main() -> int:
     """Returns the exit status (`metisfl_learner.exits`)."""
     try:
-        terms = asyncio.run(ask(Settings.from_environment(os.environ)))
+        settings = Settings.from_environment(os.environ)
+        terms = site_terms(asyncio.run(ask(settings)), settings.parameters)
     except SettingsError as error:
         print(error, file=sys.stderr)
         return ExitCode.SETTINGS
     except FatalError as error:
         print(error.message, file=sys.stderr)
         return error.code
-    document = {
-        "federation": terms.federation,
-        "learner": terms.learner_id,
-        "parameters": dict(terms.parameters),
-        "partition": {"index": terms.partition.index, "count": terms.partition.count},
-    }
-    print(json.dumps(document))
+    sys.stdout.buffer.write(terms.model_dump_json(by_alias=True).encode())
     return ExitCode.FINISHED
+
+
+def site_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> SiteTerms:
+    """Raises FatalError if this release cannot run a group on these terms."""
+    group, _, ordinal = response.learner_id.rpartition("-")
+    try:
+        partition = PartitionSpec(index=response.partition.index, count=response.partition.count)
+        return SiteTerms(
+            parent=ParentSpec(federation=response.federation, group=group, ordinal=int(ordinal), partition=partition),
+            federation_uid=response.federation_uid,
+            earlier_uids=list(response.earlier_uids),
+            parameters={**response.parameters, **own_parameters},
+            settings=json.loads(response.group_settings) if response.group_settings else _implied_settings(response),
+            warnings={} if response.group_settings else {"GroupSettingsUnknown": _OLDER_CONTROLLER},
+        )
+    except ValueError as error:
+        message = f"the federation's settings cannot be used for a group; use the controller's release: {error}"
+        raise FatalError(ExitCode.REFUSED, message) from error
+
+
+def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
+    """What follows from the aggregator's own terms, for controllers that send no settings for groups."""
+    if not response.HasField("secure_aggregation"):
+        return {}
+    masks = response.secure_aggregation
+    settings: dict[str, Any] = {MASKS: {"clippingRange": np.format_float_positional(masks.clipping_range, trim="-")}}
+    if masks.clip_norm:
+        settings[CLIP_NORM] = np.format_float_positional(masks.clip_norm, trim="-")
+    return settings
 
 
 async def ask(settings: Settings) -> pb.JoinResponse:

@@ -97,14 +97,13 @@ class TaskHandlers:
         )
 
     async def _evaluate(self, running: RunningTask) -> None:
-        await self._report_metrics(running, await self._download_model(running), progress=None)
+        await self._report_metrics(running, await self._download_model(running))
 
     async def _train(self, running: RunningTask) -> Result:
         task, prepared, progress = running.task, running.prepared, running.progress
         received = await self._download_model(running)
-        running.reserve_upload_time()
         if task.evaluate:
-            await self._report_metrics(running, received, progress)
+            await self._report_metrics(running, received)
         running.set_activity(pb.ACTIVITY_TRAINING, lambda: progress.fraction)
         trained_from = await self._protection.describe_training(task, received.model, prepared.layout)
         if task.local_baseline:
@@ -118,11 +117,12 @@ class TaskHandlers:
         # The id changes when another task continues this one, which may have happened since the result was made.
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
-    async def _report_metrics(self, running: RunningTask, received: ReceivedModel, progress: Progress | None) -> None:
-        """`progress`: of the training that follows, if any."""
+    async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> None:
         running.set_activity(pb.ACTIVITY_EVALUATING)
         evaluation = await self._call(
-            running, "evaluate", lambda: execution.evaluate(running.prepared, running.task, received.model, progress)
+            running,
+            "evaluate",
+            lambda: execution.evaluate(running.prepared, running.task, received.model, running.progress),
         )
         running.log.info("version %d: %s", running.task.model_version, _metrics(evaluation))
         _warn_of_undefined(running, "evaluate()", evaluation.undefined_metrics)
@@ -133,7 +133,9 @@ class TaskHandlers:
         await self._ensure_frozen(running)
         download = Download(running.task.model_version, running.prepared.encoder.downloads)
         await self._download(running, download)
-        return await self._worker.run(download.received)
+        received = await self._worker.run(download.received)
+        running.reserve_upload_time()
+        return received
 
     async def _ensure_frozen(self, running: RunningTask) -> None:
         """Make sure that the learner has the federation's frozen tensors, and download them if it has others."""

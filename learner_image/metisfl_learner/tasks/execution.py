@@ -219,6 +219,8 @@ def _baseline(
 
 def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
     """The learner's own initial weights, as version 0. Raises LearnerError."""
+    if not prepared.learner.has_untrained_weights:
+        raise checks.DivergedError("this learner only has trained weights, which it does not send as an initial model")
     weights = prepared.untrained or _call("initial_weights()", prepared.learner.initial_weights)
     model = prepared.pack("initial_weights()", weights)
     _, unsent = prepared.description.unsent.agreed(prepared.description.layout, without_ties=prepared.without_ties)
@@ -251,14 +253,14 @@ def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
 def evaluate(
     prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None = None
 ) -> pb.Evaluation:
-    """Metrics of a downloaded model. `progress`: of the training that follows. Raises LearnerError, and TaskCancelled
+    """Metrics of a downloaded model. Raises LearnerError, and TaskCancelled
     when `progress` was cancelled."""
     if prepared.description.test_examples == 0:
         return pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
     prepared.timeline.enter(task)
     learner, weights = prepared.learner, prepared.weights(model)
-    if progress is None:
-        outcome = _call("evaluate()", lambda: learner.evaluate(weights))
+    if progress is None or task.kind == pb.TASK_KIND_EVALUATE:
+        outcome = _call("evaluate()", lambda: learner.evaluate_without_training(weights, progress or Progress()))
     else:
         training = _training(prepared, task, progress)
         outcome = _call("evaluate()", lambda: learner.evaluate_before_training(weights, training))

@@ -113,7 +113,7 @@ def training_report(result: TrainingResult, task: TrainingTask, seconds: float) 
     """A training result without its weights. Raises LearnerError."""
     examples = _count("train()", "examples", result.examples, minimum=1)
     batches = task.batch_count(examples) if result.batches is None else result.batches
-    values, undefined = metrics("train()", result.metrics)
+    values, undefined = _weighted_metrics("train()", result)
     return pb.TrainingReport(
         examples=examples,
         batches=_count("train()", "batches", batches, minimum=1),
@@ -126,7 +126,7 @@ def training_report(result: TrainingResult, task: TrainingTask, seconds: float) 
 
 def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
     """The message for an evaluation. Raises LearnerError."""
-    values, undefined = metrics("evaluate()", result.metrics)
+    values, undefined = _weighted_metrics("evaluate()", result)
     return pb.Evaluation(
         task_id=task_id,
         model_version=version,
@@ -146,6 +146,19 @@ def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Me
     found = [_metric(source, name, value) for name, value in values.items()]
     finite = [metric for metric in found if math.isfinite(metric.value)]
     return finite, [metric.name for metric in found if not math.isfinite(metric.value)]
+
+
+def _weighted_metrics(source: str, result: Evaluation | TrainingResult) -> tuple[list[model_pb2.Metric], list[str]]:
+    """`metrics`, with the number of examples of those that have their own."""
+    values, undefined = metrics(source, result.metrics)
+    for metric in values:
+        if metric.name in result.metric_examples:
+            field = f"metric_examples['{metric.name}']"
+            examples = _count(source, field, result.metric_examples[metric.name], minimum=1)
+            if examples > _count(source, "examples", result.examples, minimum=1):
+                raise LearnerError(f"{source}: {field} is {examples}; it must be at most examples, {result.examples}")
+            metric.examples = examples
+    return values, undefined
 
 
 def require_type(source: str, value: object, expected: type) -> None:

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import grpc.aio
 import numpy as np
 import pytest
 import safetensors.numpy
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_controller.state.store import Store
 from tests.integration.controller.conftest import MODEL
 from tests.waiting import until
 
-GROUP = {"parent": {"federation": "whole", "group": "north"}}
+GROUP = {"parent": {"federation": "whole", "group": "north"}, "training": {"proximalMu": "0.1"}}
 TRAINING = {"round": 7, "epochs": 3, "batchSize": 16, "learningRate": 1e-05, "proximalMu": 0.5, "seed": 99}
 
 Scenes = Callable[..., Any]
@@ -40,7 +42,7 @@ async def enter(table: Any, *names: str) -> list[Any]:
     return players
 
 
-async def test_the_weighted_mean_of_a_given_model(served: Scenes) -> None:
+async def test_a_requested_round_returns_the_weighted_means_of_updates_and_metrics(served: Scenes) -> None:
     rng = np.random.default_rng(1)
     async with served(**GROUP) as table:
         assert (await table.post("/v1/rounds", b"", id="1")).status_code == 409
@@ -51,6 +53,8 @@ async def test_the_weighted_mean_of_a_given_model(served: Scenes) -> None:
             "notTrainable": ["steps"],
             "frozen": [],
             "ties": {},
+            "declared": list(MODEL),
+            "declaredTies": {},
         }
         for number in range(2):
             given, updates, weights = drawn(rng), [drawn(rng), drawn(rng)], rng.integers(1, 1000, 2)
@@ -142,3 +146,22 @@ async def test_the_group_ends_with_its_parent(served: Scenes) -> None:
             await player.task("DISCARD")
             assert (await player.task("STOP")).reason == "Complete: target reached"
         assert (await table.post("/v1/rounds", b"", id="2")).status_code == 409
+
+
+async def test_a_request_with_a_proximal_term_refuses_learners_that_would_ignore_it(served: Scenes) -> None:
+    async with served(parent=GROUP["parent"], learnerGroups=[{"name": "a"}]) as table:
+        (player,) = await enter(table, "a-0")
+        await table.post("/v1/rounds", safetensors.numpy.save(MODEL), id="1", **TRAINING)
+        with pytest.raises(grpc.aio.AioRpcError, match=r"proximalMu is 0\.5"):
+            await player.join(capabilities=[])
+
+
+@pytest.mark.parametrize("unopened", [None, "a masked sum"])
+async def test_a_failed_round_is_repeated_unless_it_left_a_masked_sum(served, monkeypatch, unopened) -> None:
+    async with served(**GROUP, learnerGroups=[{"name": "a"}]) as table:
+        await enter(table, "a-0")
+        await table.post("/v1/rounds", safetensors.numpy.save(MODEL), id="1", deadlineSeconds=0.001)
+        assert (await until_ended(table))["message"]
+        monkeypatch.setattr(Store, "masked_sum", lambda _: unopened)
+        again = await table.post("/v1/rounds", safetensors.numpy.save(MODEL), id="1")
+        assert again.json()["ended"] == bool(unopened)

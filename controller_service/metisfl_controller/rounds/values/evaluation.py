@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
 @dataclass(frozen=True)
@@ -21,6 +22,9 @@ class EvaluationReport:
     only_for_means: bool = False
     """The learner's own metrics must neither be stored nor shown."""
 
+    metric_examples: Mapping[str, int] = field(default_factory=dict)
+    """The weights of metrics that cover only some of the examples, such as those of a part of a group."""
+
 
 @dataclass(frozen=True)
 class Mean:
@@ -30,7 +34,7 @@ class Mean:
     examples: int
 
 
-def weighted_means(reports: Iterable[EvaluationReport]) -> dict[str, Mean]:
+def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict[str, Mean]:
     """For each metric, Σ examples · value / Σ examples over the learners that report it. Learners without held-out
     examples are ignored."""
     means: dict[str, Mean] = {}
@@ -39,8 +43,9 @@ def weighted_means(reports: Iterable[EvaluationReport]) -> dict[str, Mean]:
             continue
         for name, value in report.metrics.items():
             mean = means.get(name, Mean(0.0, 0))
-            examples = mean.examples + report.examples
-            means[name] = Mean(_interpolate(mean.value, value, report.examples / examples), examples)
+            weight = min(report.metric_examples.get(name, report.examples), report.examples)
+            examples = mean.examples + weight
+            means[name] = Mean(_interpolate(mean.value, value, weight / examples), examples)
     return means
 
 

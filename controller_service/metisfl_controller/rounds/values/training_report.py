@@ -14,6 +14,8 @@ class TrainingReport:
     batches: int = 0
     seconds: float = 0.0
     metrics: Mapping[str, float] = field(default_factory=dict)
+    metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
+    """As in `EvaluationReport`."""
 
     def combined_with(self, later: TrainingReport) -> TrainingReport:
         """The sum of both, for a learner with several updates in one version."""

@@ -120,8 +120,12 @@ class RunFolder:
         """Bundle for an external group."""
         return self.root / "bundles" / f"{group}.yaml"
 
+    @property
+    def learner_states(self) -> Path:
+        return self.root / "learners"
+
     def learner_state(self, name: str) -> Path:
-        return self.root / "learners" / name
+        return self.learner_states / name
 
     def group(self, aggregator: str) -> RunFolder:
         """The same for the controller and the learners of an aggregator."""
@@ -167,6 +171,14 @@ class RunFolder:
         except PemError as error:
             raise RunFolderError(f"{self.certificates.root}: {error}; {_ANOTHER}") from error
         return uid
+
+    def renew_identity(self, federation: Federation) -> None:
+        """Make the run, even one that has ended, resumable as a new federation that adopts its state. Raises
+        OSError."""
+        shutil.rmtree(self.certificates.root, ignore_errors=True)
+        self.summary.unlink(missing_ok=True)
+        (self.root / MARKER).unlink()
+        RunIdentity(federation.metadata.name, str(uuid4())).mark(self.root)
 
     def check_room(self) -> None:
         """Raises DiskError if there is no space for another version of the model."""

@@ -109,3 +109,19 @@ def test_the_parent_decides_when_training_ends() -> None:
     plan = Plan(2, 2, 100, 60.0, max_rounds=3, max_duration=1.0, too_few_learners=1.0).on_requests()
     assert (plan.max_duration, plan.target, plan.plateau, plan.too_few_learners) == (None, None, None, None)
     assert plan.max_rounds > 1_000_000
+
+
+def test_a_round_in_overtime_closes_as_soon_as_it_has_a_quorum(script: Scripts) -> None:
+    f = script(learners=2, quorum_percent=50, **ON_REQUEST)
+    f.started("a-0", "a-1")
+    f.requests(seconds=30, overtime=90)
+    f.committed(1)
+    assert f.after(100) == []
+    assert any(line.startswith("commit 2 of a-0") for line in f.uploads("a-0"))
+
+
+def test_a_round_without_a_quorum_fails_at_the_end_of_its_overtime(waiting: Any) -> None:
+    waiting.requests(seconds=30, overtime=90)
+    waiting.committed(1)
+    assert waiting.after(119) == []
+    assert any(line.startswith("request failed") for line in waiting.after(1))

@@ -152,7 +152,7 @@ class MaskedTraining(RoundTraining):
         why = f"round {open_round.number}: learners report more examples than their train_examples"
         if not self._plan.on_request:
             open_round.deadline_at = now + self._plan.round_deadline
-        elif now >= open_round.deadline_at:
+        elif now >= self._plan.overtime_until:
             return GiveUp(
                 RunReason.SECURE_AGGREGATION_FAILED, f"{why}, and no time is left to weigh their updates again"
             )

@@ -56,6 +56,7 @@ class Synchronous:
         late = now >= open_round.deadline_at
         if open_round.has_enough or (open_round.has_quorum and (open_round.all_reported or late)):
             return Close()
+        late = late and now >= self.plan.overtime_until
         if open_round.waits and not late:
             return None
         # The deadline has passed, or no participant is left to wait for. New learners, and those that have failed, may

@@ -1,0 +1,51 @@
+"""Replaces the frozen tensors of a group by those of its parent.
+
+The file and the checksums in the history cannot change in one step. A marker file exists while they may disagree, and a
+controller that starts with the marker computes the checksums again, from whichever complete file it finds.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import replace
+from pathlib import Path
+from typing import BinaryIO
+
+from metisfl.host.durability import sync
+from metisfl.host.files import write_text
+from metisfl.wire.tensor_files import mapped
+from metisfl_controller.state.models import write_tensors
+from metisfl_controller.state.store import Store
+
+
+def replace_frozen(store: Store, file: BinaryIO) -> None:
+    """Raises ValueError unless the safetensors file has exactly the model's frozen tensors, and OSError."""
+    frozen = store.snapshot().unsent.frozen
+    if frozen is None:
+        raise ValueError("the model has no frozen tensors")
+    arrays = mapped(file)
+    expected = {tensor.name: (tensor.dtype, tensor.shape) for tensor in frozen.layout.tensors}
+    found = {name: (array.dtype.name, array.shape) for name, array in arrays.items()}
+    if differing := expected.items() ^ found.items():
+        raise ValueError(f"tensor '{min(differing)[0]}' is missing, unknown, or of another dtype or shape")
+    write_text(_marker(store), "")
+    write_tensors(store.frozen, {name: arrays[name] for name in expected}, {})
+    finish_replacement(store)
+
+
+def finish_replacement(store: Store) -> None:
+    """Make the history match the file, if a replacement has begun. Raises OSError."""
+    if not _marker(store).exists():
+        return
+    snapshot = store.snapshot()
+    assert snapshot.layout is not None
+    assert snapshot.unsent.frozen is not None
+    with store.frozen.open("rb") as file:
+        frozen = replace(snapshot.unsent.frozen, sha256=hashlib.file_digest(file, "sha256").hexdigest())
+    store.record_unsent(snapshot.layout, replace(snapshot.unsent, frozen=frozen))
+    _marker(store).unlink()
+    sync(store.directory)
+
+
+def _marker(store: Store) -> Path:
+    return store.directory / "replacing-frozen"

@@ -1,0 +1,79 @@
+"""What an external site needs to know of a federation to run a group for it (`metisfl join --aggregate`)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Self
+
+from pydantic import BaseModel, ConfigDict, field_validator
+
+from metisfl.federation.groups import derive_group
+from metisfl.federation.inheritance import FIELDS, MASKS, Decision
+from metisfl.host.files import write_private
+from metisfl.spec import Federation, LearnerGroup
+from metisfl.spec.aggregators import ParentSpec
+from metisfl.spec.privacy import MAX_LEARNERS, SecureAggregationSpec
+
+_FILE = "group-terms.json"
+
+
+class SiteTerms(BaseModel):
+    """The parent's response to the aggregator's Join, as far as it concerns the group."""
+
+    model_config = ConfigDict(frozen=True)
+
+    parent: ParentSpec
+    federation_uid: str
+    earlier_uids: list[str] = []
+    """The federations that the parent continues, from an archive or their volume."""
+
+    parameters: dict[str, str]
+    """The federation's, overridden by the site's."""
+
+    settings: dict[str, Any]
+    """The inherited fields of the spec, by path."""
+
+    warnings: dict[str, str] = {}
+    """Where the group differs from what the federation asks for: messages by reason."""
+
+    @field_validator("settings")
+    @classmethod
+    def _only_inherited_fields(cls, settings: dict[str, Any]) -> dict[str, Any]:
+        """A parent must not configure a site's code or files, and an unknown setting must not be dropped."""
+        if unknown := sorted(settings.keys() - FIELDS[Decision.INHERITED]):
+            raise ValueError(f"this release cannot apply {', '.join(unknown)} to a group")
+        SecureAggregationSpec.model_validate(settings.get(MASKS, {}))
+        return settings
+
+    def for_size(self, learners: int) -> Self:
+        """The terms for a group of up to this many learners: without masks, and with a warning, if it cannot use
+        them."""
+        if MASKS not in self.settings:
+            return self
+        needed = SecureAggregationSpec.model_validate(self.settings[MASKS]).min_contributors
+        if needed <= learners <= MAX_LEARNERS:
+            return self
+        message = (
+            f"secure aggregation needs {needed} to {MAX_LEARNERS} learners, and the site's group has {learners}: the "
+            "site's own controller can read their updates, and only their mean is masked for the federation"
+        )
+        settings = {path: value for path, value in self.settings.items() if path != MASKS}
+        return self.model_copy(update={"settings": settings, "warnings": {**self.warnings, "GroupNotMasked": message}})
+
+    def federation(self, entrypoint: str, members: Sequence[LearnerGroup]) -> Federation:
+        """The group's federation. Raises SpecError."""
+        settings = {**self.settings, "learner.entrypoint": entrypoint}
+        return derive_group(self.parent.federation, self.parent, settings, members, self.parameters)
+
+    def save(self, state_dir: Path) -> None:
+        """Record in the aggregator's state directory that its group runs on these terms. Raises OSError."""
+        write_private(state_dir / _FILE, self.model_dump_json(by_alias=True).encode())
+
+    @classmethod
+    def saved(cls, state_dir: Path) -> Self | None:
+        """None if no terms were saved there that this release can read. Raises OSError."""
+        try:
+            return cls.model_validate_json((state_dir / _FILE).read_bytes())
+        except (FileNotFoundError, ValueError):
+            return None

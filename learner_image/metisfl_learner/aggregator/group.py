@@ -1,0 +1,121 @@
+"""An aggregator's group: waits for its learners, has its controller run rounds, and fetches their models."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import TypeVar
+
+from metisfl.api import FederationDocument, FederationState
+from metisfl.api.client import ControllerClient
+from metisfl.api.requests import RequestedRoundDocument, RoundRequest
+from metisfl.api.transport import ControllerApiError, Response, StatusError
+from metisfl.backoff import Backoff
+from metisfl_learner.aggregator.group_controller import as_file, read_model
+from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
+from metisfl_learner.user_code.checks import DivergedError
+
+T = TypeVar("T")
+
+POLLING = Backoff(0.01, 0.25, factor=1.2)
+"""The intervals are short at first, so that short rounds are not prolonged."""
+
+SILENT_SECONDS = 300.0
+"""How long the group's controller may not respond before a task fails."""
+
+GATHER_SECONDS = 15.0
+"""How long to wait for the other learners after the first has returned to a restarted controller."""
+
+LOG_SECONDS = 30.0
+"""Interval of log lines while the group is not ready."""
+
+
+class GroupError(DivergedError):
+    """The group has no result for this task. It may have one for the next."""
+
+
+@dataclass(frozen=True)
+class Group:
+    """All methods block, continue after a restart of the controller, and raise GroupError."""
+
+    controller: ControllerClient[Response]
+    context: LearnerContext
+
+    def wait_until_ready(self) -> FederationDocument:
+        """The group's status once it has a model and knows the sizes of its learners' data, which a restarted
+        controller learns only when they return. The parent's time limits for learners to become ready apply."""
+        logged_at = empty_at = time.monotonic()
+        while True:
+            status, now = self.call(self.controller.federation), time.monotonic()
+            if status.state is FederationState.FAILED and status.global_model is None:
+                raise GroupError(f"the group has failed before it had a model: {status.message}")
+            if status.global_model is None or not any(learner.train_examples for learner in status.learners):
+                empty_at = now
+            # A new controller has already waited for late learners before it created version 0.
+            elif is_complete(status) or status.incarnation == 1 or now - empty_at >= GATHER_SECONDS:
+                return status
+            if now - logged_at > LOG_SECONDS:
+                logged_at = now
+                self.context.logger.info("waiting for the group's learners: %s", status.message)
+            time.sleep(POLLING.longest / 2)
+
+    def model(self, version: int | None = None, *, sent_only: bool = True) -> Weights:
+        """A version, by default the newest. `sent_only`: frozen tensors and additional names may be left out."""
+        folder = self.context.state_dir
+        return self.call(lambda: read_model(self.controller.open_model(version, sent_only=sent_only), folder))
+
+    def run(
+        self,
+        request: RoundRequest,
+        weights: Weights,
+        progress: Progress,
+        *,
+        until_evaluated: bool = False,
+        repeat_failed: bool = True,
+    ) -> RequestedRoundDocument:
+        """Start the round unless the controller already has it, and wait for its end. Also raises TaskCancelled.
+
+        `until_evaluated`: return as soon as the metrics of `weights` are known. `repeat_failed`: start the round again
+        if it failed before this call.
+        """
+
+        def poll() -> RequestedRoundDocument:
+            found = self.controller.requested_round()
+            if found is None or found.id != request.id or (found.message and repeat_failed):
+                return self.controller.request_round(request, as_file(weights))
+            return found
+
+        polls = itertools.count()
+        while True:
+            found, repeat_failed = self.call(poll, progress), False
+            if until_evaluated and found.evaluation is not None:
+                return found
+            if found.message:
+                raise GroupError(f"the group's round has failed: {found.message}")
+            if found.ended:
+                return found
+            progress.fraction = found.contributions / max(1, found.participants)
+            time.sleep(POLLING.delay(next(polls)))
+
+    def call(self, request: Callable[[], T], progress: Progress | None = None) -> T:
+        """Repeat a request to the controller until it responds. Raises TaskCancelled if `progress` is cancelled."""
+        deadline, retries = time.monotonic() + SILENT_SECONDS, itertools.count()
+        while progress is None or not progress.cancelled:
+            try:
+                return request()
+            except ControllerApiError as error:
+                # The token may have been replaced during the request.
+                if isinstance(error, StatusError) and error.status != HTTPStatus.UNAUTHORIZED:
+                    raise GroupError(f"the group's controller has refused a request: {error}") from error
+                if time.monotonic() > deadline:
+                    raise GroupError(f"the group's controller does not respond: {error}") from error
+            time.sleep(POLLING.delay(next(retries)))
+        raise TaskCancelled
+
+
+def is_complete(status: FederationDocument) -> bool:
+    """Whether all expected learners have reported the sizes of their data."""
+    return sum(learner.train_examples > 0 for learner in status.learners) >= status.desired_learners

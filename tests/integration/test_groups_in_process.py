@@ -1,0 +1,205 @@
+"""A root with an aggregator, site-0, and one direct learner, site-1. Controllers and sessions are real."""
+
+import asyncio
+import threading
+from contextlib import asynccontextmanager, closing
+
+import httpx
+import ml_dtypes
+import numpy as np
+import pytest
+import safetensors.numpy
+
+from metisfl.federation.groups import derive_group
+from metisfl.federation.inheritance import inherited_settings
+from metisfl.spec import LearnerGroup, parse_federation
+from metisfl.spec.aggregators import ParentSpec
+from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
+from metisfl_controller.state.store import Store
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.aggregator import Aggregator
+from tests.integration.in_process import controller, federation, learn
+from tests.waiting import eventually, until
+
+
+class Stepper(Learner):
+    """Adds `step` in each round."""
+
+    train_examples = test_examples = 10
+    step, auc, dtype = 1, 0.5, np.float32
+
+    def initial_weights(self):
+        return {"w": np.zeros(4, self.dtype)}
+
+    def before_training(self, task):
+        pass
+
+    def train(self, weights, task):
+        self.before_training(task)
+        trained = {name: (array + self.step).astype(self.dtype) for name, array in weights.items()}
+        return TrainingResult(trained, self.train_examples, metrics={"auc": self.auc})
+
+    def evaluate(self, weights):
+        return Evaluation(self.test_examples, {"w": float(weights["w"][0]), "auc": self.auc})
+
+
+def stepper(**attributes):
+    return type("Stepper", (Stepper,), attributes)
+
+
+def never_finish(_, task):
+    eventually(lambda: task.cancelled, "the task is cancelled")
+    task.report(0)
+
+
+@asynccontextmanager
+async def running(folder, members, direct=Stepper, rounds=2, root="root", **spec):
+    """Yields clients of both controllers, and the tasks of all learners. Leaving the block stops everything."""
+    document = federation(2, rounds, **spec)
+    settings = {**inherited_settings(parse_federation(document).spec, at_site=False), "security.tls.mode": "Disabled"}
+    learners = [LearnerGroup(name="site", replicas=len(members))]
+    group = derive_group("group", ParentSpec(federation="test", group="site"), settings, learners, {})
+    (folder / "token").write_text("unused")
+
+    class Here(Aggregator):
+        def _controller_files(self):
+            return folder / "group" / "endpoints.json", folder / "token"
+
+    async with (
+        controller(folder / root, document) as above,
+        controller(folder / "group", group.model_dump(mode="json", by_alias=True, exclude_none=True)) as below,
+        httpx.AsyncClient(base_url=f"http://{above['http']}", trust_env=False, timeout=60) as root_api,
+        httpx.AsyncClient(base_url=f"http://{below['http']}", trust_env=False, timeout=60) as group_api,
+        asyncio.TaskGroup() as sessions,
+    ):
+        tasks = [
+            sessions.create_task(learn(address["grpc"], ordinal, kind, folder / name))
+            for address, name, kinds in ((above, "sites", [Here, direct]), (below, "members", members))
+            for ordinal, kind in enumerate(kinds)
+        ]
+        yield root_api, group_api, tasks
+        for task in tasks:
+            task.cancel()
+
+
+async def complete(*arguments, **options):
+    """The root's last metrics, and its rounds."""
+    async with running(*arguments, **options) as (root, _, tasks):
+        await asyncio.gather(*tasks)
+        status = (await root.get("/v1/federation")).json()
+        assert status["state"] == "Complete", status["message"]
+        return {metric["name"]: metric["value"] for metric in status["metrics"]}, (await root.get("/v1/rounds")).json()
+
+
+async def interrupt_in_round_3(folder, member=Stepper, **options):
+    reached = threading.Event()
+
+    class Held(member):
+        def before_training(self, task):
+            if task.round == 3:
+                reached.set()
+                never_finish(self, task)
+
+    async with running(folder, [Held, member], member, rounds=3, **options):
+        await until(reached.is_set)
+
+
+async def test_a_metric_that_one_member_lacks_has_the_weight_of_the_others(tmp_path):
+    members = [stepper(auc=1.0), stepper(auc=np.nan, train_examples=990, test_examples=990)]
+    metrics, rounds = await complete(tmp_path, members, stepper(train_examples=100, test_examples=100), rounds=1)
+    assert metrics["auc"] == rounds[0]["trainMetrics"]["auc"] == pytest.approx((10 * 1.0 + 100 * 0.5) / 110)
+
+
+async def test_a_bfloat16_model_is_averaged(tmp_path):
+    *members, direct = (stepper(dtype=ml_dtypes.bfloat16, step=step) for step in (1, 3, 8))
+    metrics, _ = await complete(tmp_path, members, direct)
+    assert metrics["w"] == 8
+
+
+async def test_every_buffered_update_of_a_group_comes_from_a_training_of_its_own(tmp_path):
+    seeds = []
+    member = stepper(before_training=lambda _, task: seeds.append(task.seed))
+    protocol = {"type": "Asynchronous", "asynchronous": {"bufferSize": 4}}
+    _, rounds = await complete(tmp_path, [member], stepper(before_training=never_finish), rounds=1, protocol=protocol)
+    assert len(set(seeds)) >= rounds[0]["updates"] == 4
+
+
+@pytest.mark.slow
+async def test_a_group_with_a_quorum_counts_although_one_member_never_trains_or_evaluates(tmp_path):
+    def hang(_, weights, progress):
+        eventually(lambda: progress.cancelled, "the task is cancelled")
+
+    slow = stepper(before_training=never_finish, evaluate_without_training=hang)
+    protocol = {"synchronous": {"quorumPercent": 50, "roundDeadlineSeconds": 8}}
+    metrics, _ = await complete(tmp_path, [stepper(step=3, auc=1.0), slow], rounds=1, protocol=protocol)
+    assert metrics == {"w": 2, "auc": 0.75}
+
+
+@pytest.mark.slow
+async def test_a_group_without_a_quorum_continues_in_its_parents_next_attempt(tmp_path):
+    go = threading.Event()
+    slow = stepper(step=4, before_training=lambda *_: go.wait(60))
+    protocol = {"synchronous": {"roundDeadlineSeconds": 4}}
+    async with running(tmp_path, [Stepper, slow], rounds=1, protocol=protocol) as (root, _, tasks):
+        await until(lambda: root.get("/v1/federation"), accept=lambda r: (r.json()["round"] or {}).get("attempt") == 2)
+        go.set()
+        await asyncio.gather(*tasks)
+        assert safetensors.numpy.load((await root.get("/v1/models/1")).content)["w"][0] == 2
+
+
+class Pretrained(Stepper):
+    """Its step is the value of its frozen tensor."""
+
+    def frozen_weights(self):
+        return {"base": np.full(4, self.step, np.float32)}
+
+    def load_frozen_weights(self, weights):
+        self.step = float(weights["base"][0])
+
+
+async def test_a_given_frozen_base_reaches_the_members_and_survives_a_restart(tmp_path):
+    file = tmp_path / "given.safetensors"
+    safetensors.numpy.save_file({"w": np.zeros(4, np.float32), "base": np.full(4, 5, np.float32)}, file)
+    given = {"from": "File", "file": str(file)}
+    await interrupt_in_round_3(tmp_path, Pretrained, initialModel=given)
+    async with running(tmp_path, [Pretrained] * 2, Pretrained, rounds=3, initialModel=given) as (root, group, tasks):
+        wrong = await group.put("/v1/tensors/frozen", content=safetensors.numpy.save({"base": np.zeros(3)}))
+        assert (wrong.status_code, "'base'" in wrong.text) == (422, True)
+        await asyncio.gather(*tasks)
+        for api in (root, group):
+            model = safetensors.numpy.load((await api.get("/v1/models/latest")).content)
+            assert (model["w"][0], model["base"][0]) == (15, 5)
+        assert list(safetensors.numpy.load((await group.get("/v1/models/latest?sentOnly=true")).content)) == ["w"]
+
+
+async def test_an_interrupted_replacement_of_frozen_tensors_is_finished_at_the_next_start(tmp_path, monkeypatch):
+    await complete(tmp_path, [Pretrained], Pretrained, rounds=1)
+    safetensors.numpy.save_file({"base": np.full(4, 5, np.float32)}, tmp_path / "base")
+    state = tmp_path / "group" / "state"
+    with closing(Store(state, "uid", "group", adopt=True)) as store, (tmp_path / "base").open("rb") as file:
+        before = store.frozen_sha256
+        monkeypatch.setattr(store, "record_unsent", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            replace_frozen(store, file)
+    with closing(Store(state, "uid", "group")) as store:
+        finish_replacement(store)
+        store.check_published(store.snapshot().latest)
+        assert store.frozen_sha256 != before
+
+
+@pytest.mark.parametrize("kept", [True, False], ids=["version 0 is kept", "version 0 was removed"])
+async def test_a_trained_group_never_supplies_its_model_as_version_0(tmp_path, kept):
+    await interrupt_in_round_3(tmp_path)
+    if not kept:
+        (tmp_path / "group" / "state" / "models" / "v000000.safetensors").unlink()
+    direct = stepper(initial_weights=lambda _: {"w": np.full(4, 100, np.float32)})
+    metrics, _ = await complete(tmp_path, [Stepper] * 2, direct, rounds=1, root="another")
+    assert metrics["w"] == (1 if kept else 101)
+
+
+async def test_tied_tensors_fit_if_the_group_sends_them_once_and_the_root_twice(tmp_path):
+    tied = stepper(ties={"b": "a"}, initial_weights=lambda _: {name: np.zeros(4, np.float32) for name in "abw"})
+    # With a learner that has not joined, the root cannot know that all support ties.
+    groups = [{"name": "site", "external": True, "maxLearners": 3}]
+    metrics, _ = await complete(tmp_path, [tied], tied, learnerGroups=groups, selection={"minLearners": 2})
+    assert metrics["w"] == 2
