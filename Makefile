@@ -7,17 +7,25 @@ ADAPTERS := $(VENV)/.adapters
 TENSORFLOW := $(VENV)/.tensorflow
 # Flower needs older versions of some libraries than constraints.txt has.
 FLOWER := $(VENV)/flower
-# Tests wait for processes a good deal. Those of the cluster share one, and the one operator in it.
+PYTEST := $(BIN)/python -m pytest
+# Tests often wait for processes, so three run at a time. Cluster tests share one operator and run one at a time.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
-# The operator is tested with the oldest Kubernetes that it supports too.
-OLDEST := /var/tmp/metisfl-cluster-1.20
+# `make test` runs these. The last lines have one real run of each kind: from the command line, from Python, with an
+# external site, and with masks, aggregators and a restart.
+QUICK := tests/unit tests/charts tests/integration/operator \
+	tests/integration/local/test_real_run.py tests/integration/local/test_python_api.py \
+	tests/integration/local/test_sites.py tests/combinations
+# The operator is also tested with the oldest Kubernetes that it supports.
+OLDEST := $(abspath $(VENV))/oldest
+# Without cached bytecode, each of the tests' many processes would compile the project again.
+unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks processes slow oldest-kubernetes integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 venv: $(READY) ## Create .venv with everything that run and test need
 
@@ -46,18 +54,24 @@ $(TENSORFLOW): $(ADAPTERS)
 run: $(READY) ## Train the digits federation on this machine
 	$(BIN)/metisfl run examples/digits/federation.yaml
 
-# The operator's tests need an API server: that of KUBEBUILDER_ASSETS, or that of hack/cluster, which is downloaded once.
-apiserver:
-	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster install || echo "so tests that need an API server will skip"
+# The operator's tests use the API server in KUBEBUILDER_ASSETS, or one from conda-forge.
+apiserver: $(READY)
+	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
 
-test: $(READY) lint apiserver adapters ## Lint, unit, integration, chart, browser and cluster tests
-	$(BIN)/python -m pytest $(SIDE_BY_SIDE) -m "not slow" tests/unit tests/integration tests/faults tests/combinations tests/charts tests/browser
-	$(BIN)/python -m pytest -m "not slow" tests/cluster
+test: $(READY) lint apiserver ## Lint, types, unit, chart and operator tests, and a few real runs (ten minutes)
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(QUICK)
 
-test-full: $(READY) lint apiserver frameworks ## The same with the long tests
-	$(BIN)/python -m pytest --ignore tests/frameworks --ignore tests/conformance tests
-	METISFL_KUBERNETES_VERSION=1.20 METISFL_CLUSTER_HOME=$(OLDEST) hack/cluster install
-	KUBEBUILDER_ASSETS=$(OLDEST)/bin $(BIN)/python -m pytest tests/integration/operator
+test-full: test processes browser frameworks e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+
+processes: $(READY) ## The integration and fault tests that `make test` leaves out
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults
+
+slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 200 seeds of faults
+	$(PYTEST) -m slow --ignore tests/frameworks --ignore tests/conformance tests
+
+oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20
+	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
+	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) tests/integration/operator
 
 # mypy discards a cache that another platform wrote, so each has its own.
 lint: $(READY) ## ruff, mypy, import rules
@@ -92,7 +106,7 @@ charts: $(READY) ## The Helm chart and the plain manifests
 	$(BIN)/python -m pytest tests/charts
 
 browser: $(READY) ## The report in a real browser
-	$(BIN)/python -m pytest tests/browser
+	$(BIN)/python -m pytest -m "not slow" tests/browser
 
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
 	$(BIN)/python -m pytest -m "not slow" tests/cluster

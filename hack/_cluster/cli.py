@@ -35,6 +35,8 @@ def _execute(options: argparse.Namespace, home: Home) -> int:
     match options.command:
         case "install" | "build":
             lifecycle.install(home, binaries.version(os.environ))
+        case "api-server":
+            binaries.install_api_server(options.folder.absolute() / "kubernetes", binaries.version(os.environ))
         case "up":
             lifecycle.up(home, binaries.version(os.environ))
             print(home.kubeconfig())
@@ -69,6 +71,8 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     commands.add_parser("install", aliases=["build"], help="install the packages and Kubernetes, without starting it")
+    server = commands.add_parser("api-server", help="install only an API server in FOLDER/kubernetes, without root")
+    server.add_argument("folder", type=Path, metavar="FOLDER")
     commands.add_parser("up", help="start the cluster, wait for the node, and print the path of the kubeconfig")
     commands.add_parser("base-image", help="build the base image of the Dockerfiles from Debian packages")
     image = commands.add_parser("image", help="build an image with buildah and load it into the node")

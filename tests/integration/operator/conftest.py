@@ -1,6 +1,6 @@
 """A real API server with the controllers that matter, without nodes: pods are made, and the tests play the kubelet.
 
-The binaries are those of `hack/cluster install`, or of KUBEBUILDER_ASSETS.
+The binaries are those of `make apiserver`, or of KUBEBUILDER_ASSETS.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from metisfl_operator.settings import NetworkSettings, Settings
 from tests.integration.operator.world import Controller, World
 from tests.waiting import eventually
 
-BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS", "/var/tmp/metisfl-cluster/bin"))
+BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
 TOKEN = "admin-token"
 OPERATOR_TOKEN = "operator-token"
 AUDIT_POLICY = """
@@ -59,7 +59,7 @@ def need(binary: str) -> Path:
     """Path of a control-plane binary; the test is skipped (or fails, where a cluster is required) without it."""
     path = BINARIES / binary
     if not path.exists():
-        reason = f"{binary} is not in {BINARIES}: run `hack/cluster install`, or set KUBEBUILDER_ASSETS"
+        reason = f"{binary} is not in {BINARIES}: run `make apiserver`, or set KUBEBUILDER_ASSETS"
         if os.environ.get("METISFL_REQUIRE_CLUSTER") == "1":
             pytest.fail(reason)
         pytest.skip(reason)

@@ -8,7 +8,7 @@ import resource
 import signal
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -63,18 +63,20 @@ def test_what_is_not_the_disks_passes(tmp_path: Path, error: Exception) -> None:
     assert raised.value is error
 
 
-@pytest.fixture
+@contextmanager
 def no_room_in_files() -> Iterator[None]:
-    """A limit that the operating system keeps: files may not grow beyond 1000 bytes."""
+    """Files may not grow beyond 1000 bytes. Not a fixture, because the limit would apply to pytest's own output."""
     before, ignored = resource.getrlimit(resource.RLIMIT_FSIZE), signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_FSIZE, (1000, before[1]))
-    yield
-    resource.setrlimit(resource.RLIMIT_FSIZE, before)
-    signal.signal(signal.SIGXFSZ, ignored)
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
+        signal.signal(signal.SIGXFSZ, ignored)
 
 
-def test_a_disk_that_takes_nothing_is_found_out(tmp_path: Path, no_room_in_files: None) -> None:
-    with pytest.raises(DiskError, match="cannot be written: the disk fails"):
+def test_check_room_fails_if_nothing_can_be_written(tmp_path: Path) -> None:
+    with pytest.raises(DiskError, match="cannot be written: the disk fails"), no_room_in_files():
         check_room(tmp_path)
     assert list(tmp_path.iterdir()) == []
 
