@@ -31,7 +31,7 @@ from metisfl.wire import rpc
 from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget
-from metisfl_controller.aggregation.registry import kept_bytes, maker_of_state, max_slots
+from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots
 from metisfl_controller.clock import steady_clock
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.requested_round import RequestedRound
@@ -104,6 +104,7 @@ async def serve(
         adopt=settings.adopt_state,
         keep_versions=federation.spec.controller.keep_versions,
         maker=maker_of_state(aggregation),
+        learner_state=learner_state(aggregation),
         federation=federation,
         keep_initial=federation.spec.parent is not None,
     )

@@ -98,9 +98,11 @@ def max_slots(spec: AggregationSpec) -> int:
 
 
 def maker_of_state(spec: AggregationSpec) -> str:
-    """Identifies the settings that determine the meaning of the stored state of the rule and its server optimiser.
-    Empty if the state refers to single learners, which another federation does not know."""
-    if rule_classes()[spec.rule].knows_learners:
-        return ""
+    """Identifies the settings that determine the meaning of the stored state of the rule and its server optimiser."""
     settings = spec.model_dump(mode="json", exclude_defaults=True, exclude={"deterministic", "keep_updates"})
     return json.dumps(settings, sort_keys=True)
+
+
+def learner_state(spec: AggregationSpec) -> frozenset[str]:
+    """The names in the rule's state that refer to single learners."""
+    return rule_classes()[spec.rule].learner_state

@@ -110,8 +110,9 @@ class ConfiguredRule(Rule):
     implements: ClassVar[AggregationRule]
     """Set by each class for a rule in the spec."""
 
-    knows_learners: ClassVar[bool] = False
-    """Whether the `state` refers to single learners, which another federation does not know."""
+    learner_state: ClassVar[frozenset[str]] = frozenset()
+    """The names in `state` that refer to single learners. They are not exported, and another federation calls `restore`
+    without them."""
 
     @classmethod
     @abstractmethod

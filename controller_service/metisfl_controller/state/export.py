@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import metisfl
 from metisfl.archive import Manifest, Member, archive_bytes, write
@@ -22,10 +22,11 @@ from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
 from metisfl_controller.state.records import StateError
-from metisfl_controller.state.rule_states import StoredState, maker_of
+from metisfl_controller.state.rule_states import StoredState, transferable_file
 from metisfl_controller.state.store import Store
 
 _COPY = "export.sqlite"
+_STATE_COPY = "export-rule.safetensors"
 
 
 @dataclass(frozen=True)
@@ -51,29 +52,38 @@ class Export:
             file.close()
 
 
+class _File(NamedTuple):
+    """A file for the archive's folder of models."""
+
+    name: str
+    path: Path
+    sha256: str
+
+
 def export(store: Store, federation: str, uid: str, plan: PartitionPlan) -> Export:
     """All stored versions, and the history up to the newest one. Raises StateError if there is none."""
     stored = store.stored()
     if not stored:
         raise StateError("no model version has been committed yet, so there is nothing to export")
-    copy = store.directory / _COPY
+    copy, state_copy, models = store.directory / _COPY, store.directory / _STATE_COPY, store.directory / MODELS
     with ExitStack() as undo:
         try:
             copy.unlink(missing_ok=True)
             store.copy_history(copy)
-            states = _leave_out(copy, store.directory / MODELS)
+            states = _leave_out(copy, models, state_copy)
             history = undo.enter_context(copy.open("rb"))
-            kept = [(v.file, v.sha256) for v in stored] + [(state.file, state.sha256) for state in states]
+            kept = [_File(v.file, models / v.file, v.sha256) for v in stored] + states
             if frozen := store.frozen_sha256:
-                kept.append((FROZEN_FILE, frozen))
-            files = [undo.enter_context((store.directory / MODELS / file).open("rb")) for file, _ in kept]
+                kept.append(_File(FROZEN_FILE, models / FROZEN_FILE, frozen))
+            files = [undo.enter_context(file.path.open("rb")) for file in kept]
             members = [_member(HISTORY, history, hashlib.file_digest(history, "sha256").hexdigest())]
             history.seek(0)
         except (OSError, ValueError, sqlite3.Error) as error:
             raise StateError(f"the state cannot be exported: {error}") from error
         finally:
-            copy.unlink(missing_ok=True)
-        members += [_member(f"{MODELS}/{name}", file, sha) for (name, sha), file in zip(kept, files, strict=True)]
+            for temporary in (copy, state_copy, state_copy.with_suffix(".tmp")):
+                temporary.unlink(missing_ok=True)
+        members += [_member(f"{MODELS}/{name}", file, sha) for (name, _, sha), file in zip(kept, files, strict=True)]
         manifest = Manifest(
             format=store.format,
             release=metisfl.__version__,
@@ -102,17 +112,22 @@ def _member(name: str, file: BinaryIO, sha256: str) -> Member:
     return Member(name=name, bytes=os.fstat(file.fileno()).st_size, sha256=sha256)
 
 
-def _leave_out(copy: Path, models: Path) -> list[StoredState]:
-    """Delete certificates, because their root is not exported, and states of rules that may contain data about
-    learners. Returns the remaining states.
+def _leave_out(copy: Path, models: Path, state_copy: Path) -> list[_File]:
+    """Delete certificates, because their root is not exported, and what the rule keeps about single learners. Returns
+    the file with the rest of the rule's newest state, if there is any.
 
     Deleted data are also removed from the free space of the file.
     """
     with closing(sqlite3.connect(copy, isolation_level=None)) as database:
-        states = [StoredState(*row) for row in database.execute("SELECT version, sha256 FROM rule_states")]
-        going = [state for state in states if maker_of(models / state.file)]
         database.execute("DROP TABLE IF EXISTS certificates")
-        staying = [(state.version,) for state in states if state not in going]
-        database.executemany("DELETE FROM rule_states WHERE version = ?", staying)
+        database.execute("DELETE FROM rule_states WHERE version < (SELECT max(version) FROM rule_states)")
+        row = database.execute("SELECT version, sha256 FROM rule_states").fetchone()
+        state, files = StoredState(*row) if row else None, []
+        if state and (found := transferable_file(state, models, state_copy)):
+            path, sha256 = found
+            database.execute("UPDATE rule_states SET sha256 = ?", (sha256,))
+            files.append(_File(state.file, path, sha256))
+        else:
+            database.execute("DELETE FROM rule_states")
         database.execute("VACUUM")
-    return going
+    return files

@@ -22,7 +22,7 @@ from metisfl.host.durability import make_directory, sync
 from metisfl.host.platforms import sync_data
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import Location, content, pieces, read_header
-from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, release
+from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, mapped_file, release
 
 Allocate: TypeAlias = Callable[[int], Buffer]
 """Allocates a zeroed, aligned buffer with this number of bytes."""
@@ -88,6 +88,13 @@ def read_buffers(path: Path, sha256: str, allocate: Allocate = aligned_zeros) ->
             buffers[name] = allocate(location.nbytes)
             fill(file, location, buffers[name])
         return buffers
+
+
+def map_buffers(path: Path, sha256: str) -> dict[str, Buffer]:
+    """Like `read_buffers`, but as read-only views of the file, which take nothing of the memory budget."""
+    with _undamaged(path, sha256) as file:
+        whole = mapped_file(path, os.fstat(file.fileno()).st_size)
+        return {name: whole[at.start : at.start + at.nbytes] for name, at in read_header(file).locations.items()}
 
 
 def read_metadata(path: Path) -> Mapping[str, str]:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.archive.manifest import rule_state_file
 from metisfl.wire.layout import Buffer, aligned_zeros
-from metisfl_controller.state.models import Allocate, read_buffers, read_metadata, write_tensors
+from metisfl_controller.state.models import Allocate, map_buffers, read_buffers, read_metadata, write_tensors
 
 
 @dataclass(frozen=True)
@@ -27,12 +27,60 @@ class StoredState:
 
 
 _MAKER = "metisfl.maker"
+_PARTIAL_MAKER = "metisfl.partialMaker"
+"""Replaces `_MAKER` in a file with arrays about single learners, because earlier releases export all of a file that has
+`_MAKER`."""
+
+_LEARNER_STATE, _OWNER = "metisfl.learnerState", "metisfl.owner"
 
 
-def maker_of(path: Path) -> str:
-    """The settings that created a state, if another federation may continue from it; empty otherwise. Raises OSError or
-    ValueError."""
-    return read_metadata(path).get(_MAKER, "")
+@dataclass(frozen=True)
+class Provenance:
+    """The metadata of a state's file, which say who may use it."""
+
+    maker: str
+    """The settings that created the state, if another federation may continue from it; empty otherwise."""
+
+    learner_state: Set[str] = frozenset()
+    """Names of arrays about single learners. Only the federation with the UID `owner` uses them."""
+
+    owner: str = ""
+
+    @classmethod
+    def of(cls, path: Path) -> Provenance:
+        """Raises OSError or ValueError."""
+        found = read_metadata(path)
+        maker = found.get(_MAKER) or found.get(_PARTIAL_MAKER, "")
+        return cls(maker, frozenset(found.get(_LEARNER_STATE, "").split()), found.get(_OWNER, ""))
+
+    def metadata(self, version: int) -> dict[str, str]:
+        entries = {"metisfl.version": str(version)}
+        if self.maker and self.learner_state:
+            names = " ".join(sorted(self.learner_state))
+            entries |= {_PARTIAL_MAKER: self.maker, _LEARNER_STATE: names, _OWNER: self.owner}
+        elif self.maker:
+            entries[_MAKER] = self.maker
+        return entries
+
+    def transferable(self, state: Mapping[str, Buffer]) -> dict[str, Buffer]:
+        """The arrays that another federation may use."""
+        return {name: array for name, array in state.items() if name not in self.learner_state}
+
+
+def transferable_file(state: StoredState, directory: Path, scratch: Path) -> tuple[Path, str] | None:
+    """Path and SHA-256 of a file with the part of a state that another federation may use; None if there is none.
+
+    If arrays have to be left out, the rest is written to `scratch`. Raises OSError or ValueError.
+    """
+    path = directory / state.file
+    provenance = Provenance.of(path)
+    if not provenance.maker:
+        return None
+    if not provenance.learner_state:
+        return path, state.sha256
+    arrays = provenance.transferable(map_buffers(path, state.sha256))
+    sha256, _ = write_tensors(scratch, arrays, Provenance(provenance.maker).metadata(state.version))
+    return scratch, sha256
 
 
 class RuleStates:
@@ -40,18 +88,20 @@ class RuleStates:
 
     Only the state of the newest version is kept, from which a restarted controller continues. `maker`: identifies the
     settings that created the state. Another federation can only use it with the same settings, and never if it is
-    empty.
+    empty. It never uses the arrays that `learner_state` names.
     """
 
-    def __init__(self, database: sqlite3.Connection, directory: Path, maker: str = "") -> None:
+    def __init__(
+        self, database: sqlite3.Connection, directory: Path, uid: str, maker: str, learner_state: Set[str]
+    ) -> None:
         self._database = database
         self._directory = directory
-        self._maker = maker
+        self._own = Provenance(maker, learner_state, uid)
 
     def write(self, version: int, state: Mapping[str, Buffer]) -> StoredState:
         """Raises OSError."""
-        metadata = {"metisfl.version": str(version), **({_MAKER: self._maker} if self._maker else {})}
-        sha256, _ = write_tensors(self._directory / rule_state_file(version), state, metadata)
+        provenance = self._own if self._own.transferable(state) else Provenance(maker="")
+        sha256, _ = write_tensors(self._directory / rule_state_file(version), state, provenance.metadata(version))
         return StoredState(version, sha256)
 
     def insert(self, stored: StoredState) -> None:
@@ -64,13 +114,18 @@ class RuleStates:
     def read(self, version: int, allocate: Allocate = aligned_zeros) -> dict[str, Buffer]:
         """The state for a version; empty if there is none. Raises OSError or ValueError."""
         row = self._database.execute("SELECT sha256 FROM rule_states WHERE version = ?", (version,)).fetchone()
-        return {} if row is None else read_buffers(self._directory / rule_state_file(version), row[0], allocate)
+        if row is None:
+            return {}
+        path = self._directory / rule_state_file(version)
+        state, provenance = read_buffers(path, row[0], allocate), Provenance.of(path)
+        return state if provenance.owner == self._own.owner else provenance.transferable(state)
 
     def adopt(self) -> None:
         """The state directory was taken over from another federation: delete states that were created with other
         settings. Raises OSError or ValueError."""
         files = [rule_state_file(version) for (version,) in self._database.execute("SELECT version FROM rule_states")]
-        if not self._maker or any(maker_of(self._directory / file) != self._maker for file in files):
+        maker = self._own.maker
+        if not maker or any(Provenance.of(self._directory / file).maker != maker for file in files):
             self._database.execute("DELETE FROM rule_states")
 
     def prune(self) -> None:

@@ -61,8 +61,8 @@ class Store:
     then begins at version 0. Benchmarks use this to measure the rest of a round.
 
     With `adopt`, the state of another federation is taken over: this one continues from its models and history, even if
-    it had ended. The state of its aggregation rule is deleted, unless it was created with the same settings, `maker`
-    (see `RuleStates`).
+    it had ended. The state of its aggregation rule is deleted, unless it was created with the same settings, `maker`.
+    Its arrays in `learner_state` are never taken over (see `RuleStates`).
 
     With `federation`, its fixed fields are checked against those of the state, and recorded.
 
@@ -79,6 +79,7 @@ class Store:
         adopt: bool = False,
         keep_versions: int = 3,
         maker: str = "",
+        learner_state: Set[str] = frozenset(),
         federation: Federation | None = None,
         keep_initial: bool = False,
     ) -> None:
@@ -101,7 +102,7 @@ class Store:
         except OSError as error:
             raise StateError(f"cannot use the state directory {directory}: {error}") from error
         try:
-            self._open(maker)
+            self._open(uid, maker, learner_state)
             self._start(uid, name, adopt, federation)
             rows = self._database.execute("SELECT uid FROM earlier_uids ORDER BY id DESC")
             self.earlier_uids: list[str] = [earlier for (earlier,) in rows]
@@ -114,14 +115,14 @@ class Store:
             self.close()
             raise
 
-    def _open(self, maker: str) -> None:
+    def _open(self, uid: str, maker: str, learner_state: Set[str]) -> None:
         remove_unfinished(self.directory / "models")
         self._database = connect(self.directory, isolation=None, timeout=10, durable=self._checkpoints)
         self.lost = check_history(self.directory, self._database)
         schema = files(__package__).joinpath("schema.sql").read_text()
         self._database.executescript(f"BEGIN IMMEDIATE; {schema} COMMIT;")
         self._versions = VersionTable(self._database, self.directory / "models")
-        self._rule_states = RuleStates(self._database, self.directory / "models", maker)
+        self._rule_states = RuleStates(self._database, self.directory / "models", uid, maker, learner_state)
         self._history = RoundHistory(self._database)
         self._masked_sums = MaskedSums(self._database, self.directory)
 

@@ -98,8 +98,9 @@ async def test_another_federation_goes_on_from_an_archive(
     [
         {"serverOptimizer": {"type": "Adam"}},
         {"rule": "FedNova", "serverOptimizer": {"type": "Momentum", "learningRate": "0.5"}},
+        {"rule": "FedRec", "serverOptimizer": {"type": "Yogi"}},
     ],
-    ids=["Adam", "FedNova"],
+    ids=["Adam", "FedNova", "FedRec"],
 )
 async def test_a_server_optimizer_goes_on_where_it_was(
     served: Callable[..., Any], tmp_path: Path, aggregation: dict[str, Any]

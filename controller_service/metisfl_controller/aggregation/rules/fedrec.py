@@ -3,7 +3,7 @@
     w_{t+1} = Σ_k p_k · w_k / Σ_k p_k        over all learners k that have ever contributed, each with its last w_k, p_k
                                              (MetisFL's recency rule: Stripelis et al. 2023, arXiv 2311.00334)
 
-A learner's new model takes the place of its previous one; the model of a learner that has left stays. So a round with
+A learner's new model replaces its previous one; the model of a learner that has left stays. So a round with
 few participants does not forget the others, and when learners come one at a time each moves the model by its share.
 
 The sums are kept from round to round and corrected: what is replaced is subtracted and what is new is added, a pass
@@ -46,7 +46,7 @@ class FedRec(WeightedMean):
     """Sums of whole models, which outlive the round."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.FED_REC
-    knows_learners: ClassVar[bool] = True
+    learner_state: ClassVar[frozenset[str]] = frozenset({_MANIFEST})
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class FedRec(WeightedMean):
         self._contributions.remove_all_but(self._committed, self._stored)
 
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
-        """Put these models in the place of their learners' previous ones. Raises OSError when the disk has no room."""
+        """Replace the previous models of these learners. Raises OSError when the disk has no room."""
         terms = []
         for upload in uploads:
             self._finished = False
@@ -141,6 +141,9 @@ class FedRec(WeightedMean):
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
         """Raises OSError or ValueError when a file is missing or damaged."""
+        if state and state.keys() == super().state().keys():
+            super().restore(state)  # Another federation has left only the moments.
+            return
         moments = dict(state)
         if _MANIFEST not in moments:
             raise ValueError("FedRec's state must list the learners' last models, but this one does not")

@@ -67,7 +67,7 @@ class Scaffold(ConfiguredRule):
     """`mean` makes the model; this makes c, float64 sums rounded once, for each trainable floating-point tensor."""
 
     implements: ClassVar[AggregationRule] = AggregationRule.SCAFFOLD
-    knows_learners: ClassVar[bool] = True
+    learner_state: ClassVar[frozenset[str]] = frozenset({_VARIATE, _LEARNERS})
 
     def __init__(
         self,
@@ -138,6 +138,9 @@ class Scaffold(ConfiguredRule):
         return {**self._mean.state(), _VARIATE: self._variate, _LEARNERS: learners}
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
+        if state and state.keys() == self._mean.state().keys():
+            self._mean.restore(state)  # Another federation has left only the moments.
+            return
         rest = dict(state)
         variate, learners = rest.pop(_VARIATE, None), rest.pop(_LEARNERS, None)
         if variate is None or learners is None or variate.size != self._control.nbytes:

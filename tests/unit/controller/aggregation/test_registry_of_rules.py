@@ -18,7 +18,14 @@ from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.kernels.inner_loops import InnerLoop
 from metisfl_controller.aggregation.kernels.schedule import Blockwise
 from metisfl_controller.aggregation.memory import MAX_SLOTS
-from metisfl_controller.aggregation.registry import kept_bytes, kernels_of, maker_of_state, max_slots, rule_of
+from metisfl_controller.aggregation.registry import (
+    kept_bytes,
+    kernels_of,
+    learner_state,
+    maker_of_state,
+    max_slots,
+    rule_of,
+)
 from metisfl_controller.aggregation.rule import FUSED, Rule, RuleContext, Staged
 from tests.robust_rules import COMPARING
 
@@ -151,5 +158,11 @@ def test_states_of_the_same_rule_and_optimiser_have_the_same_maker() -> None:
 
 
 @pytest.mark.parametrize("rule", ["FedRec", "Scaffold"])
-def test_what_is_about_single_learners_has_no_maker_that_others_know(rule: str) -> None:
-    assert maker_of_state(spec(rule=rule)) == ""
+def test_a_rule_with_state_about_learners_can_be_restored_from_its_moments_alone(rule: str, tmp_path: Path) -> None:
+    settings = spec(rule=rule, serverOptimizer={"type": "Adam"})
+    encoding = Encoding(Layout.of({"w": np.zeros(4, np.float32)}), Codec.FLOAT32)
+    restored = rule_of(RuleContext(settings, encoding, aligned_zeros, tmp_path))
+    plain = rule_of(RuleContext(spec(serverOptimizer={"type": "Adam"}), encoding, aligned_zeros, tmp_path))
+    assert restored.state().keys() - learner_state(settings) == plain.state().keys()
+    restored.restore({name: np.full_like(array, 7) for name, array in plain.state().items()})
+    assert [set(restored.state()[name]) for name in plain.state()] == [{7}, {7}]

@@ -7,16 +7,18 @@ import json
 from contextlib import closing
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from metisfl.archive import unpack
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec, parse_federation
 from metisfl_controller.state.export import export, plan_of
+from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.rule_states import RuleStates
 from metisfl_controller.state.store import Store
 from tests.unit.controller.state import test_rule_states as states
-from tests.unit.controller.state.test_store import LAYOUT, model
+from tests.unit.controller.state.test_store import LAYOUT, model, record
 
 
 def spec(count: int, **groups: int) -> FederationSpec:
@@ -73,3 +75,29 @@ def test_a_state_that_stays_behind_is_not_named_either(tmp_path: Path, monkeypat
     assert [path.name for path in (tmp_path / "second" / "models").glob("*-rule*")] == ["v000002-rule.safetensors"]
     with closing(Store(tmp_path / "second", "uid-2", "other", adopt=True, maker="Adam")) as store:
         assert store.read_rule_state(newest)["first"][0] == 2
+
+
+def test_another_federation_gets_the_moments_but_nothing_about_single_learners(tmp_path: Path) -> None:
+    def opened(directory: str, uid: str) -> closing[Store]:
+        return closing(Store(tmp_path / directory, uid, "digits", adopt=True, maker="Adam", learner_state={"variates"}))
+
+    private = b"about single learners"
+    with opened("first", "uid-1") as store:
+        store.commit_initial(LAYOUT, model())
+        state = {"moment": np.arange(9, dtype=np.uint8), "variates": np.frombuffer(private, np.uint8)}
+        newest = store.write_model(1, LAYOUT, model(1))
+        store.commit_round(newest, record(1), store.write_rule_state(1, state))
+        plan = PartitionPlan(count=2, offsets={"a": 0}, sizes={"a": 2})
+        archive = b"".join(export(store, "digits", "uid-1", plan).content())
+    assert private not in archive
+    assert not list(tmp_path.glob("first/export*"))
+    metadata = read_metadata(tmp_path / "first" / "models" / "v000001-rule.safetensors")
+    assert "metisfl.maker" not in metadata, "earlier releases would export the whole file"
+    with opened("first", "uid-1") as store:
+        assert store.read_rule_state(newest).keys() == state.keys()
+    unpack(io.BytesIO(archive), tmp_path / "restored")
+    # From the archive, from the same volume, and after a restart on that volume.
+    for directory in ("restored", "first", "first"):
+        with opened(directory, "uid-2") as store:
+            found = store.read_rule_state(newest)
+        assert {name: array.tolist() for name, array in found.items()} == {"moment": list(range(9))}
