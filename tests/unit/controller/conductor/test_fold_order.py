@@ -51,7 +51,7 @@ def test_updates_wait_for_those_before_them() -> None:
     assert one.added == ["a-1", "a-2", "a-10"]
 
 
-def test_nobody_waits_for_the_excluded_but_for_the_lost() -> None:
+def test_updates_wait_for_lost_learners_but_not_for_excluded_ones() -> None:
     one = Round(1, 2, 3)
     one.participants["a-1"].standing = Standing.LOST
     one.arrives(2)
@@ -70,7 +70,7 @@ def test_when_the_round_closes_the_rest_is_added_in_order() -> None:
     assert one.added == ["a-2", "a-3", "a-4"]
 
 
-def test_a_new_participant_is_taken_in() -> None:
+def test_a_new_participant_is_added_to_the_order() -> None:
     one = Round(1, 3)
     one.arrives(1)
     one.participants["a-2"] = Participant(task("a-2"))
@@ -80,7 +80,7 @@ def test_a_new_participant_is_taken_in() -> None:
     assert one.added == ["a-1", "a-2", "a-3"]
 
 
-def test_what_an_abandoned_round_has_left_is_given_back() -> None:
+def test_reset_returns_the_uploads_of_an_abandoned_round() -> None:
     one = Round(1, 2)
     one.arrives(2)
     assert one.order.reset() == [update(2)]
@@ -109,7 +109,9 @@ def test_otherwise_updates_are_added_as_they_come_and_a_learner_may_have_several
 
 
 @given(st.permutations(range(12)), st.sets(st.integers(0, 11)), st.sets(st.integers(0, 11)))
-def test_only_who_contributes_decides(arrivals: list[int], lost: set[int], excluded: set[int]) -> None:
+def test_the_order_depends_only_on_the_set_of_contributors(
+    arrivals: list[int], lost: set[int], excluded: set[int]
+) -> None:
     """Whatever the arrivals, contributors are added by number, and as early as that allows."""
     one = Round(*range(12))
     contributors = [number for number in arrivals if number not in lost | excluded]

@@ -60,14 +60,14 @@ async def test_memory_is_bounded_by_the_newest_of_those_in_use() -> None:
     assert files.read == []
 
 
-async def test_what_nobody_uses_leaves_memory_at_once() -> None:
+async def test_an_unused_version_leaves_memory_at_once() -> None:
     served, models = serving(Files(), 0, 1)
     served.keep({1})
     assert (models[0].retired, models[1].retired) == (True, False)
     assert await served.of(0) is None
 
 
-async def test_all_who_ask_for_an_older_version_share_what_was_read() -> None:
+async def test_requests_for_an_older_version_share_one_read() -> None:
     files = Files(0)
     served, _ = serving(files, 1, 2, 3)
     served.keep({0, 3})
@@ -79,7 +79,7 @@ async def test_all_who_ask_for_an_older_version_share_what_was_read() -> None:
     assert files.read == [0, 0], "it was forgotten when nobody used it any more"
 
 
-async def test_who_gives_up_waiting_does_not_take_it_from_others() -> None:
+async def test_a_cancelled_request_does_not_cancel_the_read_for_others() -> None:
     served, _ = serving(Files(0), 1)
     one, other = (asyncio.ensure_future(served.of(0)) for _ in range(2))
     await asyncio.sleep(0)
@@ -89,7 +89,7 @@ async def test_who_gives_up_waiting_does_not_take_it_from_others() -> None:
     assert model.version == 0
 
 
-async def test_what_could_not_be_read_is_tried_again() -> None:
+async def test_a_version_that_could_not_be_read_is_read_again() -> None:
     files = Files(0)
     files.damaged = {0}
     served, _ = serving(files, 1)

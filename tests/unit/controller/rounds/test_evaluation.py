@@ -59,5 +59,5 @@ def test_the_mean_of_equal_values_is_that_value(value: float, examples: list[int
         ),
     ],
 )
-def test_cases(given_reports: list[EvaluationReport], expected: dict[str, Mean]) -> None:
+def test_weighted_means_of_known_reports(given_reports: list[EvaluationReport], expected: dict[str, Mean]) -> None:
     assert weighted_means(given_reports) == expected

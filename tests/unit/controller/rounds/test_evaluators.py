@@ -56,7 +56,7 @@ def test_an_evaluator_gets_every_version_and_nothing_else(script: Scripts) -> No
     assert f.end.message == "all 2 rounds are done"
 
 
-def test_evaluators_are_no_learners(script: Scripts) -> None:
+def test_evaluators_do_not_count_as_learners(script: Scripts) -> None:
     """Neither for the start of a round, nor for its quorum, nor for the initial model."""
     f = script(learners=2, min_learners=2)
     f.evaluator_ready("a-0", "e-0")
@@ -113,7 +113,7 @@ def test_a_slow_evaluator_is_waited_for_at_the_end_for_some_time_only(script: Sc
     assert f.end.message == "all 1 rounds are done; evaluator e-0 did not evaluate the last version in time"
 
 
-def test_one_that_is_busy_with_an_older_version_gets_the_last_one_in_that_time(script: Scripts) -> None:
+def test_a_busy_evaluator_gets_the_last_version_while_the_end_waits(script: Scripts) -> None:
     f = script(learners=1, max_rounds=1, evaluators=("e-0",), evaluator_wait=WAIT)
     started(f, "e-0")
     a_round(f, 1)
@@ -125,7 +125,7 @@ def test_one_that_is_busy_with_an_older_version_gets_the_last_one_in_that_time(s
 
 
 @pytest.mark.parametrize("in_the_middle", [True, False])
-def test_a_dead_evaluator_holds_no_round_and_the_end_for_the_grace_only(script: Scripts, in_the_middle: bool) -> None:
+def test_a_lost_evaluator_delays_no_round_and_the_end_only_by_the_grace(script: Scripts, in_the_middle: bool) -> None:
     f = script(learners=1, max_rounds=1, evaluators=("e-0", "e-1"), evaluator_wait=WAIT)
     started(f, *(["e-0"] if in_the_middle else []))
     f.evaluator_lost("e-0")
@@ -147,7 +147,7 @@ def test_an_evaluator_that_fails_at_a_version_gets_the_next(script: Scripts) -> 
     assert f.evaluator_reports(2, e_0=0.5)[0] == "e-0 missed 0-1"
 
 
-def test_one_that_fails_at_the_last_version_is_not_waited_for(script: Scripts) -> None:
+def test_an_evaluator_that_fails_at_the_last_version_is_not_waited_for(script: Scripts) -> None:
     f = script(learners=1, max_rounds=1, evaluators=("e-0",))
     started(f, "e-0")
     f.evaluator_reports(0, e_0=0.5)
@@ -184,7 +184,7 @@ def test_a_failed_federation_waits_for_no_evaluator(script: Scripts) -> None:
 # ---- connections
 
 
-def test_a_reconnected_evaluator_goes_on_with_what_it_is_at(script: Scripts) -> None:
+def test_a_reconnected_evaluator_continues_its_task(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9)
     started(f, "e-0")
     assert f.evaluator_ready("e-0", running=str(f.tasks["e-0"])) == []
@@ -207,7 +207,7 @@ def test_a_restarted_evaluator_is_asked_again(script: Scripts) -> None:
     "running",
     ["nonsense", str(eval_task("e-1", 0)), "uid/1/train/0/e-0/1", "other/1/evaluate/0/e-0/1", "uid/1/evaluate/7/e-0/1"],
 )
-def test_what_is_no_evaluation_of_ours_is_replaced(script: Scripts, running: str) -> None:
+def test_an_evaluator_that_runs_an_unknown_task_gets_a_new_one(script: Scripts, running: str) -> None:
     f = script(learners=1)
     started(f)
     assert f.evaluator_ready("e-0", running=running) == ["e-0 evaluates 0"]
@@ -240,7 +240,7 @@ def by_evaluators(**changes: Any) -> Target:
     return Target("accuracy", at_least=0.9, source=MetricSource.EVALUATORS, **changes)
 
 
-def test_the_target_by_evaluators(script: Scripts) -> None:
+def test_the_run_completes_when_the_evaluators_metric_reaches_the_target(script: Scripts) -> None:
     """The version is the newest one: its learners' metrics are asked for before the end."""
     f = script(learners=1, max_rounds=9, target=by_evaluators(), evaluators=("e-0",))
     started(f, "e-0")
@@ -308,7 +308,7 @@ def test_patience_of_evaluators_survives_a_restart(script: Scripts) -> None:
     assert f.evaluates(4, a_0=0.5)[-1] == "Complete: TargetMetricReached at 4"
 
 
-def test_a_plateau_of_evaluators_metrics(script: Scripts) -> None:
+def test_a_plateau_of_the_evaluators_metric_completes_the_run(script: Scripts) -> None:
     plateau = Plateau("accuracy", 1, Goal.MAXIMISE, source=MetricSource.EVALUATORS)
     f = script(learners=1, max_rounds=9, plateau=plateau)
     started(f, "e-0")
@@ -327,7 +327,7 @@ def test_the_target_reached_by_the_last_version_is_the_reason(script: Scripts) -
     assert f.evaluator_reports(1, e_0=0.95)[-1] == "Complete: TargetMetricReached at 1"
 
 
-def test_evaluators_without_examples_have_no_say(script: Scripts) -> None:
+def test_metrics_of_evaluators_without_examples_have_no_weight(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9, target=by_evaluators())
     started(f, "e-0")
     assert f.do(m.EvaluatorReported("e-0", 0, EvaluationReport(0, {"accuracy": 1.0}))) == []

@@ -251,7 +251,7 @@ class Simulation:
         self.tell(m.Committed(version))
 
 
-def test_a_round_without_faults_is_one_exchange_and_one_question() -> None:
+def test_a_round_without_faults_exchanges_keys_and_asks_for_shares_once() -> None:
     f = Simulation(5)
     assert f.run().complete
     assert [len(commit.tasks) for commit in f.commits] == [5] * ROUNDS
@@ -402,7 +402,7 @@ def test_a_repeated_round_waits_for_its_contributors_and_takes_no_others() -> No
 
 
 @pytest.mark.parametrize("seed", range(70))
-def test_no_faults_make_a_wrong_sum(seed: int) -> None:
+def test_every_committed_sum_is_exact_under_random_faults(seed: int) -> None:
     """Learners die, lose their connection and miss messages, and controllers die; every commit is checked."""
     random, faults = Random(seed), [0]
 

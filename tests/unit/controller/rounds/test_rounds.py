@@ -26,7 +26,7 @@ def train_task(learner: str, version: int, incarnation: int = 1, attempt: int = 
 # ---- the normal course
 
 
-def test_a_whole_federation(script: Scripts) -> None:
+def test_a_federation_gathers_initialises_trains_evaluates_and_completes(script: Scripts) -> None:
     f = script(learners=2, max_rounds=2)
     for event, expected in (
         (lambda: f.ready("a-0"), ["a-0 waits"]),
@@ -50,7 +50,7 @@ def test_a_whole_federation(script: Scripts) -> None:
         assert event() == expected
 
 
-def test_orders_say_round_deadline_and_identity(script: Scripts) -> None:
+def test_a_dispatch_has_the_round_the_deadline_and_the_task_id(script: Scripts) -> None:
     f = script(learners=1, incarnation=4)
     f.started("a-0")
     order = f.dispatched[-1]
@@ -78,14 +78,14 @@ def test_versions_are_evaluated_as_often_as_asked_and_the_last_always(
 # ---- gathering and the initial model
 
 
-def test_the_first_start_gives_the_rest_some_time(script: Scripts) -> None:
+def test_the_first_start_waits_a_grace_period_for_further_learners(script: Scripts) -> None:
     f = script(learners=3, min_learners=2)
     assert f.ready("a-1", "a-2") == ["a-1 waits", "a-2 waits"]
     assert f.after(GRACE - 1) == []
     assert f.after(1) == ["a-1 initialises"]
 
 
-def test_everybody_there_means_no_waiting(script: Scripts) -> None:
+def test_there_is_no_grace_period_if_all_learners_are_ready(script: Scripts) -> None:
     f = script(learners=3, min_learners=2)
     f.ready("a-2", "a-1")
     assert f.ready("a-0") == ["a-0 waits", "a-0 initialises"]
@@ -135,7 +135,7 @@ def test_a_restarted_initialiser_is_asked_again(script: Scripts) -> None:
     assert f.ready("a-0") == ["a-0 initialises"]
 
 
-def test_no_learner_can_initialise(script: Scripts) -> None:
+def test_the_run_fails_if_no_learner_can_initialise(script: Scripts) -> None:
     f = script(learners=2)
     f.ready("a-0", "a-1")
     f.fails("a-0")
@@ -143,7 +143,7 @@ def test_no_learner_can_initialise(script: Scripts) -> None:
     assert "see the learners' logs" in f.end.message
 
 
-def test_two_initial_models_are_one_too_many(script: Scripts) -> None:
+def test_a_second_initial_model_is_ignored(script: Scripts) -> None:
     f = script(learners=1)
     f.ready("a-0")
     task = f.tasks["a-0"]
@@ -174,7 +174,7 @@ def test_a_round_with_quorum_closes_at_once_when_the_rest_is_lost(script: Script
     assert f.uploads("a-2") == ["fold a-2 x10", "commit 1 of a-0 a-1 a-2, lost b-0"]
 
 
-def test_a_loss_may_be_what_closes_the_round(script: Scripts) -> None:
+def test_losing_the_last_pending_learner_closes_a_round_with_a_quorum(script: Scripts) -> None:
     f = script(learners=4, quorum_percent=75)
     f.started("a-0", "a-1", "a-2", "b-0")
     f.uploads("a-0", "a-1", "a-2")
@@ -195,7 +195,7 @@ def test_a_late_learner_is_waited_for_until_the_deadline(script: Scripts) -> Non
     assert f.do(m.UpdateVerified(late, m.TrainingReport(10))) == []
 
 
-def test_an_upload_after_the_loss_still_counts(script: Scripts) -> None:
+def test_an_upload_of_a_lost_learner_still_counts(script: Scripts) -> None:
     """The lease ended while the upload was on its way."""
     f = script(learners=2)
     f.started("a-0", "a-1")
@@ -219,7 +219,7 @@ def test_a_deadline_without_quorum_gives_more_time_three_times_and_then_fails(sc
     )
 
 
-def test_a_round_does_not_wait_for_who_was_scaled_away(script: Scripts) -> None:
+def test_a_round_stops_waiting_for_a_lost_learner_that_is_removed(script: Scripts) -> None:
     f = script(learners=3)
     f.started("a-0", "a-1", "b-0")
     f.uploads("a-0")
@@ -229,7 +229,9 @@ def test_a_round_does_not_wait_for_who_was_scaled_away(script: Scripts) -> None:
 
 
 @pytest.mark.parametrize("changes", [{"group_sizes": {"a": 1}}, {"revoked": frozenset({"a-1"})}], ids=str)
-def test_nor_for_who_goes_later(script: Scripts, changes: dict[str, object]) -> None:
+def test_a_round_stops_waiting_for_a_removed_learner_once_it_is_lost(
+    script: Scripts, changes: dict[str, object]
+) -> None:
     """The controller hears of the new number before the pod is stopped; until then its update counts."""
     f = script(learners=2)
     f.started("a-0", "a-1")
@@ -239,7 +241,7 @@ def test_nor_for_who_goes_later(script: Scripts, changes: dict[str, object]) -> 
     assert not f.machine.expects(f.tasks["a-1"])
 
 
-def test_who_is_lost_and_has_a_place_is_waited_for_as_before(script: Scripts) -> None:
+def test_a_round_waits_for_a_lost_learner_that_is_still_a_member(script: Scripts) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     f.uploads("a-0")
@@ -247,7 +249,7 @@ def test_who_is_lost_and_has_a_place_is_waited_for_as_before(script: Scripts) ->
     assert f.changes(group_sizes={"a": 2}) == []
 
 
-def test_a_round_whose_participants_were_all_scaled_away_is_others(script: Scripts) -> None:
+def test_a_new_learner_completes_a_round_whose_participants_were_removed(script: Scripts) -> None:
     f = script(learners=1)
     f.started("a-0")
     f.changes(group_sizes={"b": 1})
@@ -256,7 +258,7 @@ def test_a_round_whose_participants_were_all_scaled_away_is_others(script: Scrip
     assert f.uploads("b-0")[-1] == "commit 1 of b-0, lost a-0"
 
 
-def test_one_who_was_scaled_away_was_one_too_many_when_more_were_asked(script: Scripts) -> None:
+def test_a_removed_learner_is_subtracted_from_the_over_selected_first(script: Scripts) -> None:
     f = script(learners=3, over_select=1)
     f.started("a-0", "a-1", "a-2")
     f.changes(group_sizes={"a": 2})
@@ -297,7 +299,7 @@ def test_a_learner_whose_task_failed_is_asked_again_at_the_next_attempt(script: 
     assert f.uploads("a-1", "b-0")[-1] == "commit 1 of a-0 a-1 b-0"
 
 
-def test_when_all_fail_they_are_asked_again_at_once_and_then_no_more(script: Scripts) -> None:
+def test_if_all_learners_fail_they_are_asked_again_until_the_last_attempt(script: Scripts) -> None:
     f = script(learners=2, max_rounds=3)
     f.started("a-0", "a-1")
     f.uploads("a-0", "a-1")
@@ -310,7 +312,7 @@ def test_when_all_fail_they_are_asked_again_at_once_and_then_no_more(script: Scr
     assert f.end.message.endswith("missing: a-0, a-1 (a-1: no such ward)")
 
 
-def test_when_all_fail_before_any_update_has_arrived_the_end_comes_at_once(script: Scripts) -> None:
+def test_the_run_fails_at_once_if_all_learners_fail_before_any_update(script: Scripts) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     assert f.fails("a-0", "train() raised KeyError: 'ward'") == []
@@ -318,7 +320,7 @@ def test_when_all_fail_before_any_update_has_arrived_the_end_comes_at_once(scrip
     assert f.end.message == "every learner failed before any update had arrived: a-0: train() raised KeyError: 'ward'"
 
 
-def test_of_many_failures_the_first_are_told(script: Scripts) -> None:
+def test_the_final_message_lists_only_the_first_three_failures(script: Scripts) -> None:
     f = script(learners=12)
     f.started(*(f"a-{number}" for number in range(12)))
     for number in range(12):
@@ -326,7 +328,7 @@ def test_of_many_failures_the_first_are_told(script: Scripts) -> None:
     assert f.end.message.endswith("a-0: no such ward; a-1: no such ward; a-2: no such ward; and 9 more")
 
 
-def test_who_has_failed_and_ended_is_waited_for_when_there_is_nobody_else(script: Scripts) -> None:
+def test_a_round_waits_for_its_only_learner_after_it_failed_and_left(script: Scripts) -> None:
     f = script(learners=1, max_rounds=3)
     f.started("a-0")
     f.uploads("a-0")
@@ -340,7 +342,7 @@ def test_who_has_failed_and_ended_is_waited_for_when_there_is_nobody_else(script
     assert f.uploads("a-0")[-1] == "commit 2 of a-0"
 
 
-def test_all_dead(script: Scripts) -> None:
+def test_the_run_fails_after_three_deadlines_if_all_learners_are_lost(script: Scripts) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     assert f.lost("a-0", "a-1") == []
@@ -349,7 +351,7 @@ def test_all_dead(script: Scripts) -> None:
     assert f.end.message.endswith("missing: a-0, a-1")
 
 
-def test_all_dead_and_back_again(script: Scripts) -> None:
+def test_lost_learners_that_return_in_a_later_attempt_get_the_same_tasks(script: Scripts) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     tasks = dict(f.tasks)
@@ -441,7 +443,7 @@ def test_newcomers_may_save_a_round_whose_updates_were_refused(script: Scripts) 
 
 
 @pytest.mark.parametrize("repeat", ["uploads", "rejects", "fails", "is lost"])
-def test_what_was_delivered_counts_once_and_stays(script: Scripts, repeat: str) -> None:
+def test_a_delivered_update_counts_once_whatever_its_learner_does_later(script: Scripts, repeat: str) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     f.uploads("a-0")
@@ -483,7 +485,7 @@ def test_a_newcomer_takes_part_in_a_second_attempt(script: Scripts) -> None:
     assert f.uploads("b-0") == ["fold b-0 x10", "commit 1 of a-0 b-0, lost a-1", "a-1 discards 0"]
 
 
-def test_what_a_newcomer_brings_along_is_discarded(script: Scripts) -> None:
+def test_earlier_results_of_a_newcomer_are_discarded(script: Scripts) -> None:
     f = script(learners=2)
     f.ready("a-0", held=("nonsense", train_task("a-0", 7)), running=train_task("a-0", 3, federation="another"))
     f.ready("a-1")
@@ -562,7 +564,7 @@ def test_a_restarted_controller_gives_everybody_time_to_return(script: Scripts) 
         "uid/x/train/4/a-0/1",
     ],
 )
-def test_what_does_not_serve_the_open_round_is_discarded(script: Scripts, stale: str) -> None:
+def test_held_results_that_do_not_fit_the_open_round_are_discarded(script: Scripts, stale: str) -> None:
     f = script(learners=1, max_rounds=9, incarnation=2, resumed=Resumed(version=4, started_at=900.0))
     lines = f.ready("a-0", held=(stale,))
     assert lines[:3] == ["a-0 waits", "begin 5", "a-0 trains and evaluates 4"]
@@ -597,7 +599,7 @@ def test_a_controller_restarted_after_the_last_round_evaluates_the_last_version(
     assert f.evaluates(4, a_1=1.0) == ["metrics 4 accuracy=0.75/20", "Complete: MaxRoundsReached at 4"]
 
 
-def test_those_who_do_not_return_for_the_last_evaluation_are_given_up(script: Scripts) -> None:
+def test_the_last_evaluation_ends_without_learners_that_do_not_return(script: Scripts) -> None:
     f = script(learners=2, max_rounds=4, resumed=Resumed(version=4, started_at=900.0))
     f.after(0)
     f.ready("a-0")
@@ -627,7 +629,9 @@ def test_a_federation_that_has_ended_stays_ended(script: Scripts, limits: dict[s
         (Target("loss", at_most=100.0), {"a_0": 0.5, "a_1": 0.6}, False),
     ],
 )
-def test_the_target(script: Scripts, target: Target, values: dict[str, float], reached: bool) -> None:
+def test_the_run_completes_when_a_version_reaches_the_target(
+    script: Scripts, target: Target, values: dict[str, float], reached: bool
+) -> None:
     f = script(learners=2, target=target)
     f.started("a-0", "a-1")
     lines = f.evaluates(0, **values)
@@ -705,7 +709,7 @@ def test_when_the_time_is_up_the_round_is_abandoned_and_the_last_version_evaluat
     assert f.end.message == "150 seconds have passed"
 
 
-def test_when_the_time_is_up_and_all_is_known_it_ends_at_once(script: Scripts) -> None:
+def test_the_run_ends_at_its_time_limit_if_the_last_metrics_are_known(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9, max_duration=50.0)
     f.started("a-0")
     f.evaluates(0, a_0=0.5)
@@ -720,7 +724,7 @@ def test_the_time_counts_from_the_first_round_over_restarts(script: Scripts) -> 
     assert f.after(1) == ["a-0 discards 1", "Complete: MaxDurationReached at 1"]
 
 
-def test_waiting_for_learners_ends_with_the_time(script: Scripts) -> None:
+def test_waiting_for_learners_ends_at_the_time_limit(script: Scripts) -> None:
     f = script(learners=1, max_rounds=9, max_duration=50.0)
     f.started("a-0")
     f.uploads("a-0")
@@ -732,7 +736,7 @@ def test_waiting_for_learners_ends_with_the_time(script: Scripts) -> None:
     assert "no learner evaluated the last version in time" in f.end.message
 
 
-def test_a_failed_aggregation_ends_it(script: Scripts) -> None:
+def test_a_failed_aggregation_fails_the_run(script: Scripts) -> None:
     f = script(learners=1)
     f.started("a-0")
     f.uploads("a-0")
@@ -765,7 +769,7 @@ def test_evaluators_that_fail_are_not_waited_for(script: Scripts) -> None:
     assert f.fails("a-2") == ["metrics 1 accuracy=0.5/10", "Complete: MaxRoundsReached at 1"]
 
 
-def test_an_old_failure_does_not_excuse_an_evaluator(script: Scripts) -> None:
+def test_the_last_evaluation_ignores_the_failure_of_an_older_task(script: Scripts) -> None:
     f = last_evaluation(script)
     f.do(m.TaskFailed(TaskId.parse(train_task("a-2", 0))))
     assert f.evaluates(1, a_0=0.5, a_1=0.5) == []
@@ -786,7 +790,7 @@ def test_evaluators_that_all_died_may_return(script: Scripts) -> None:
     assert f.evaluates(1, a_1=0.5)[-1] == "Complete: MaxRoundsReached at 1"
 
 
-def test_evaluators_that_never_return(script: Scripts) -> None:
+def test_the_run_ends_if_no_learner_returns_for_the_last_evaluation(script: Scripts) -> None:
     f = last_evaluation(script)
     f.lost("a-0", "a-1", "a-2")
     assert f.after(DEADLINE) == ["Complete: MaxRoundsReached at 1"]
@@ -807,7 +811,7 @@ def test_reports_of_other_versions_are_not_counted(script: Scripts) -> None:
     assert f.evaluates(1, a_0=0.7, a_1=0.7, a_2=0.7)[0] == "metrics 1 accuracy=0.7/30"
 
 
-def test_learners_without_examples_have_no_say(script: Scripts) -> None:
+def test_metrics_of_learners_without_examples_have_no_weight(script: Scripts) -> None:
     f = last_evaluation(script)
     f.do(m.Evaluated("a-0", 1, EvaluationReport(0, {"accuracy": 0.0})))
     f.do(m.Evaluated("a-1", 1, EvaluationReport(30, {"accuracy": 0.5})))

@@ -29,7 +29,7 @@ def of_krum(script: Scripts) -> Any:
     return f
 
 
-def test_krum_gets_the_update_of_who_was_revoked_for_a_moment(script: Scripts) -> None:
+def test_krum_gets_the_update_of_a_briefly_revoked_learner(script: Scripts) -> None:
     f = of_krum(script)
     revoke(f, "a-4")
     assert revoke(f) == []
@@ -38,7 +38,7 @@ def test_krum_gets_the_update_of_who_was_revoked_for_a_moment(script: Scripts) -
     assert f.uploads("a-4")[-1] == "commit 1 of a-0 a-1 a-2 a-3 a-4"
 
 
-def test_it_does_when_all_others_are_done(script: Scripts) -> None:
+def test_krum_waits_for_a_revoked_learner_after_all_others_have_delivered(script: Scripts) -> None:
     f = of_krum(script)
     f.uploads("a-0", "a-1", "a-2", "a-3")
     assert revoke(f, "a-4") == []
@@ -48,7 +48,7 @@ def test_it_does_when_all_others_are_done(script: Scripts) -> None:
     assert f.uploads("a-4")[-1] == "commit 1 of a-0 a-1 a-2 a-3 a-4"
 
 
-def test_it_waits_three_deadlines_for_a_place_that_does_not_come_back(script: Scripts) -> None:
+def test_krum_fails_after_three_deadlines_if_a_needed_learner_stays_revoked(script: Scripts) -> None:
     f = of_krum(script)
     f.uploads("a-0", "a-1", "a-2", "a-3")
     revoke(f, "a-4")
@@ -59,7 +59,7 @@ def test_it_waits_three_deadlines_for_a_place_that_does_not_come_back(script: Sc
     assert f.end.message.endswith("missing: a-4")
 
 
-def test_a_round_of_one_goes_on_when_its_learner_has_its_place_again(script: Scripts) -> None:
+def test_a_round_continues_when_its_only_learner_is_a_member_again(script: Scripts) -> None:
     f = script(learners=1, round_deadline=DEADLINE)
     f.started("a-0")
     assert revoke(f, "a-0") == []
@@ -69,14 +69,14 @@ def test_a_round_of_one_goes_on_when_its_learner_has_its_place_again(script: Scr
     assert f.uploads("a-0")[-1] == "commit 1 of a-0"
 
 
-def test_who_is_there_before_its_place_is_gets_its_part_with_the_place(script: Scripts) -> None:
+def test_a_connected_learner_gets_its_task_when_it_is_a_member_again(script: Scripts) -> None:
     f = of_krum(script)
     revoke(f, "a-4")
     assert f.ready("a-4") == ["a-4 waits"]
     assert f.changes(revoked=frozenset()) == ["a-4 trains and evaluates 0"]
 
 
-def test_an_upload_that_was_under_way_counts_with_the_place_only(script: Scripts) -> None:
+def test_an_upload_in_progress_counts_only_if_its_learner_is_a_member(script: Scripts) -> None:
     f = of_krum(script)
     revoke(f, "a-4")
     assert f.uploads("a-4") == []
@@ -85,7 +85,7 @@ def test_an_upload_that_was_under_way_counts_with_the_place_only(script: Scripts
 
 
 @pytest.mark.parametrize("over_select", [0, 1])
-def test_down_and_up_again_in_one_round_needs_as_many_as_before(script: Scripts, over_select: int) -> None:
+def test_scaling_down_and_up_in_one_round_restores_the_needed_number(script: Scripts, over_select: int) -> None:
     f = script(learners=3, over_select=over_select)
     f.started("a-0", "a-1", "a-2")
     f.changes(group_sizes={"a": 1})
@@ -98,7 +98,7 @@ def test_down_and_up_again_in_one_round_needs_as_many_as_before(script: Scripts,
     assert any("commit" in line for line in f.uploads("a-2")) == bool(over_select)
 
 
-def test_who_was_scaled_up_again_and_has_not_come_is_lost_as_others_are(script: Scripts) -> None:
+def test_a_learner_that_is_added_again_but_absent_counts_as_lost(script: Scripts) -> None:
     f = script(learners=2, quorum_percent=50)
     f.started("a-0", "a-1")
     f.changes(group_sizes={"a": 1})
@@ -107,7 +107,7 @@ def test_who_was_scaled_up_again_and_has_not_come_is_lost_as_others_are(script: 
     assert f.uploads("a-0")[-1] == "commit 1 of a-0, lost a-1"
 
 
-def test_metrics_of_who_has_its_place_again_are_waited_for(script: Scripts) -> None:
+def test_metrics_of_a_learner_that_is_a_member_again_are_waited_for(script: Scripts) -> None:
     f = script(learners=2)
     f.started("a-0", "a-1")
     revoke(f, "a-1")
@@ -117,14 +117,14 @@ def test_metrics_of_who_has_its_place_again_are_waited_for(script: Scripts) -> N
     assert "metrics 0 accuracy=0.5/20" in f.evaluates(0, a_1=0.5)
 
 
-def test_as_many_replace_those_without_a_place_as_the_selection_takes(script: Scripts) -> None:
+def test_each_removed_participant_gets_one_replacement(script: Scripts) -> None:
     f = script(learners=10, selection=RoundRobin(2))
     f.started(*TEN)
     assert revoke(f, "a-0", "a-1") == ["a-2 trains and evaluates 0", "a-3 trains and evaluates 0"]
     assert f.uploads("a-2", "a-3")[-1] == "commit 1 of a-2 a-3, lost a-0 a-1"
 
 
-def test_they_are_not_replaced_in_the_last_attempt_but_waited_for(script: Scripts) -> None:
+def test_a_removed_participant_is_not_replaced_in_the_last_attempt(script: Scripts) -> None:
     f = script(learners=4, selection=RoundRobin(1), max_attempts=1)
     f.started("a-0", "a-1", "a-2", "a-3")
     assert revoke(f, "a-0") == []

@@ -26,7 +26,7 @@ def train_task(learner: str, version: int) -> str:
     return str(TaskId("uid", 1, Kind.TRAIN, version, learner, 1))
 
 
-def test_who_is_not_selected_waits_and_has_its_turn(script: Scripts) -> None:
+def test_an_unselected_learner_waits_and_is_selected_in_a_later_round(script: Scripts) -> None:
     f = script(learners=3, selection=RoundRobin(2), max_rounds=3)
     assert f.started("a-0", "a-1", "a-2") == [
         "a-2 waits",
@@ -48,14 +48,14 @@ def test_the_reason_to_wait_names_the_round(script: Scripts) -> None:
     assert m.Wait("a-1", "not selected for round 1") in commands
 
 
-def test_the_quorum_is_of_those_who_were_selected(script: Scripts) -> None:
+def test_the_quorum_refers_to_the_selected_learners(script: Scripts) -> None:
     f = script(learners=4, selection=RoundRobin(2), quorum_percent=50)
     f.started("a-0", "a-1", "a-2", "a-3")
     f.uploads("a-1")
     assert f.lost("a-0") == ["commit 1 of a-1, lost a-0"]
 
 
-def test_who_was_not_selected_may_save_a_round_whose_learners_are_lost(script: Scripts) -> None:
+def test_an_unselected_learner_replaces_a_lost_one_at_the_deadline(script: Scripts) -> None:
     f = script(learners=3, selection=RoundRobin(1))
     f.started("a-0", "a-1", "a-2")
     f.lost("a-0")
@@ -142,7 +142,7 @@ def test_a_restarted_controller_asks_those_of_the_open_round_again(script: Scrip
     ]
 
 
-def test_what_a_learner_that_is_not_selected_brings_along_is_discarded(script: Scripts) -> None:
+def test_earlier_tasks_of_an_unselected_learner_are_discarded(script: Scripts) -> None:
     resumed = Resumed(version=1, started_at=900.0, learners={"a-0": History(1, 1)})
     f = script(learners=2, selection=RoundRobin(1), incarnation=2, max_rounds=9, resumed=resumed)
     f.ready("a-0", running=train_task("a-0", 1))
@@ -173,7 +173,7 @@ def test_a_changed_policy_holds_from_the_next_round_on(script: Scripts) -> None:
     assert sum("trains" in line for line in f.committed(1)) == 3
 
 
-def test_a_metric_that_nobody_reports_is_remarked_upon_once(script: Scripts) -> None:
+def test_a_policy_with_an_unreported_metric_causes_one_warning(script: Scripts) -> None:
     f = script(learners=2, selection=PowerOfChoice(2, 1, "perplexity", 0), max_rounds=9)
     begun, remarks = f.started("a-0", "a-1"), []
     for version in range(3):

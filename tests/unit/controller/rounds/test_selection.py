@@ -54,7 +54,7 @@ def named(*learners: str) -> list[Candidate]:
 
 
 @given(policies, candidates(), st.integers(1, 100), st.integers(0, 3))
-def test_whoever_is_selected_is_ready_and_selected_once_and_again(
+def test_a_selection_is_a_repeatable_subset_of_the_ready_learners(
     policy: Selection, ready: list[Candidate], number: int, extra: int
 ) -> None:
     """And more are only ever added to those that are selected without extra."""
@@ -82,7 +82,7 @@ def test_whoever_is_selected_is_ready_and_selected_once_and_again(
         (PerGroup(6), 9),
     ],
 )
-def test_sizes(policy: Selection, size: int) -> None:
+def test_each_policy_selects_the_configured_number(policy: Selection, size: int) -> None:
     ready = named(*(f"a-{i}" for i in range(7)), *(f"b-{i}" for i in range(3)))
     assert len(policy.select(ready, 1)) == size
 
@@ -106,7 +106,7 @@ def test_every_set_is_as_likely_as_any_other() -> None:
 
 
 @given(candidates(), st.integers(1, 50), st.data())
-def test_one_that_is_missing_changes_one_place_at_most(
+def test_a_missing_learner_changes_at_most_one_of_the_selected(
     ready: list[Candidate], number: int, data: st.DataObject
 ) -> None:
     """So that a controller that restarts before all have returned still asks most of those that hold results."""
@@ -148,7 +148,7 @@ def test_round_robin_starts_in_natural_order() -> None:
     ]
 
 
-def test_who_was_away_is_first_when_it_returns() -> None:
+def test_round_robin_selects_a_returning_learner_first() -> None:
     selector = Selector(RoundRobin(1))
     rounds_of(selector, ["a-1", "a-2"], range(1, 5))
     assert selector.choose(["a-0", "a-1", "a-2"], 5) == ["a-0"]
@@ -181,20 +181,20 @@ def losses(**values: float) -> list[Candidate]:
     return [Candidate(name.replace("_", "-"), 10, 1, 1, {"loss": value}) for name, value in values.items()]
 
 
-def test_the_worst_of_all_when_all_are_candidates() -> None:
+def test_power_of_choice_selects_the_highest_losses_if_all_are_candidates() -> None:
     ready = losses(a_0=0.5, a_1=2.0, a_2=1.0, a_3=3.0)
     for number in range(1, 20):
         assert PowerOfChoice(4, 2, "loss", 0).select(ready, number) == ["a-3", "a-1"]
 
 
-def test_who_has_no_known_loss_comes_first() -> None:
+def test_power_of_choice_prefers_learners_without_a_known_loss() -> None:
     ready = [*losses(a_0=9.0, a_1=8.0), Candidate("a-2", 10), Candidate("a-3", 10, 1, 1, {"accuracy": 0.5})]
     assert set(PowerOfChoice(4, 2, "loss", 0).select(ready, 1)) == {"a-2", "a-3"}
     assert set(PowerOfChoice(4, 3, "loss", 0).select(ready, 1)) == {"a-0", "a-2", "a-3"}
 
 
 @given(candidates(), st.integers(1, 10), st.integers(1, 10), st.integers(1, 50))
-def test_nobody_drawn_and_left_out_is_worse_than_who_is_taken(
+def test_power_of_choice_selects_the_highest_losses_of_the_drawn(
     ready: list[Candidate], candidates_: int, learners: int, number: int
 ) -> None:
     """The m worst of the d that are drawn: what is drawn is what is taken when as many are wanted as drawn."""

@@ -22,7 +22,7 @@ IDS = st.builds(
 
 
 @given(IDS)
-def test_an_id_survives_text(task: TaskId) -> None:
+def test_a_task_id_is_parsed_back_from_its_text(task: TaskId) -> None:
     assert TaskId.parse(str(task)) == task
 
 
@@ -36,7 +36,7 @@ def test_incarnations_grow_with_each_start_and_no_backup_gives_one_again(
 
 
 @given(st.text(max_size=60))
-def test_no_text_raises_anything_else(text: str) -> None:
+def test_parsing_any_text_raises_only_value_error(text: str) -> None:
     with suppress(ValueError):
         assert str(TaskId.parse(text)) == text
 
@@ -58,6 +58,6 @@ def test_no_text_raises_anything_else(text: str) -> None:
         "u/" + "1" * 5000 + "/train/0/a-0/1",
     ],
 )
-def test_what_is_no_id_is_refused(text: str) -> None:
+def test_a_malformed_task_id_is_refused(text: str) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 - int's own words are as good
         TaskId.parse(text)

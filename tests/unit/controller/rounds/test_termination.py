@@ -33,7 +33,7 @@ def first(watch: TargetMetric | PlateauWatch, series: list[float]) -> int | None
 # ---- criteria
 
 
-def test_rounds_and_duration() -> None:
+def test_max_rounds_and_max_duration_conclude_at_their_limits() -> None:
     assert MaxRounds(3).judge(2) is None
     assert MaxRounds(3).judge(3)
     assert MaxDuration(50.0).judge(None, 1000.0) is None
@@ -68,7 +68,7 @@ def test_a_plateau_is_so_many_versions_without_a_better_one(
     assert first(PlateauWatch(Plateau("m", rounds, goal, min_delta)), series) == expected
 
 
-def test_too_few_learners_for_too_long() -> None:
+def test_too_few_learners_conclude_a_run_after_the_time_limit() -> None:
     watch = TooFewLearners(minimum=2, seconds=30.0)
     assert watch.judge(["a-0"], 100.0) is None
     assert watch.judge(["a-0", "a-1"], 129.0) is None
@@ -105,14 +105,14 @@ def test_a_version_counts_once_and_none_after_a_newer_one() -> None:
     assert termination.observe(Observed(MetricSource.LEARNERS, 4, {"m": 1.0}))
 
 
-def test_a_changed_plan_holds_for_what_was_seen_before() -> None:
+def test_changed_criteria_also_apply_to_earlier_metrics() -> None:
     termination = Termination(plan_with())
     termination.observe(Observed(MetricSource.LEARNERS, 0, {"m": 1.0}))
     termination.adopt(plan_with(target=Target("m", at_least=1.0, patience=2)))
     assert termination.observe(Observed(MetricSource.LEARNERS, 1, {"m": 1.0}))
 
 
-def test_a_metric_that_nobody_reports_is_remarked_upon() -> None:
+def test_a_criterion_with_an_unreported_metric_causes_a_warning() -> None:
     termination = Termination(
         plan_with(
             target=Target("acuracy", at_least=1.0),
@@ -164,14 +164,14 @@ def test_an_end_by_rounds_tells_of_a_metric_that_nobody_reported(script: Scripts
     assert f.end.message == f"all 2 rounds are done; {remark}"
 
 
-def test_patience_over_rounds(script: Scripts) -> None:
+def test_the_run_completes_after_patience_versions_in_a_row_reach_the_target(script: Scripts) -> None:
     f = script(learners=1, max_rounds=99, target=Target("accuracy", at_least=0.9, patience=2))
     f.started("a-0")
     assert course(f, 0.95, 0.5, 0.91, 0.92)[-1] == "Complete: TargetMetricReached at 3"
     assert f.end.message == "version 3 reached accuracy ≥ 0.9: 0.92, in 2 evaluated versions in a row"
 
 
-def test_a_plateau_ends_it(script: Scripts) -> None:
+def test_a_plateau_completes_the_run(script: Scripts) -> None:
     f = script(learners=1, max_rounds=99, plateau=Plateau("accuracy", 2, Goal.MAXIMISE, 0.01))
     f.started("a-0")
     assert course(f, 0.5, 0.75, 0.755, 0.74)[-1] == "Complete: Plateau at 3"
@@ -202,14 +202,14 @@ def test_a_restart_does_not_forget_versions_that_met_the_target(script: Scripts)
     assert course(f, 0.95, 0.95, start=4)[-1] == "Complete: TargetMetricReached at 5"
 
 
-def test_the_last_version_may_complete_the_row(script: Scripts) -> None:
+def test_the_last_version_counts_for_the_patience_of_the_target(script: Scripts) -> None:
     f = script(learners=1, max_rounds=1, target=Target("accuracy", at_least=0.9, patience=2))
     f.started("a-0")
     assert course(f, 0.95, 0.95)[-1] == "Complete: TargetMetricReached at 1"
 
 
 @pytest.mark.parametrize("phase", ["gathering", "initialising", "between", "training"])
-def test_too_few_learners_fail_it_in_every_phase(script: Scripts, phase: str) -> None:
+def test_too_few_learners_fail_the_run_in_every_phase(script: Scripts, phase: str) -> None:
     f = script(learners=2, too_few_learners=40.0, max_rounds=9)
     if phase == "gathering":
         f.ready("a-0")

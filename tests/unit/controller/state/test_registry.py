@@ -47,7 +47,7 @@ def registry() -> Registry:
 # ---- registry
 
 
-def test_a_learner_gets_its_place_share_and_parameters(registry: Registry) -> None:
+def test_a_learner_gets_its_ordinal_partition_and_parameters(registry: Registry) -> None:
     learner = registry.join("b-c", 0, "torch", now=1.0)
     assert (learner.id, learner.partition, learner.framework) == ("b-c-0", 2, "torch")
     assert dict(learner.parameters) == {"x": "1", "y": "2"}
@@ -156,7 +156,7 @@ def test_an_ended_lease_is_no_lease(registry: Registry) -> None:
     assert registry.join("a", 0, "", now=2.0).activity == "Idle"
 
 
-def test_only_learners_of_another_layout_lose_their_place(registry: Registry) -> None:
+def test_only_learners_of_another_layout_are_refused(registry: Registry) -> None:
     mine, other = Layout.of({"w": np.zeros(2)}), Layout.of({"w": np.zeros(3)})
     for ordinal, layout in enumerate((mine, other)):
         registry.join("a", ordinal, "", now=0.0).layout = layout
@@ -215,7 +215,7 @@ def test_a_plan_from_the_defaults() -> None:
     )
 
 
-def test_places_are_those_of_the_groups_without_the_revoked() -> None:
+def test_members_are_the_learners_of_the_groups_without_the_revoked() -> None:
     outside = [{"name": "b-c", "replicas": 2}, {"name": "out", "external": True, "maxLearners": 2}]
     plan = Plan.of(spec(learnerGroups=outside, security={"revoked": ["b-c-0"]}))
     asked = ("b-c-0", "b-c-1", "b-c-2", "out-1", "out-2", "a-0")

@@ -172,12 +172,12 @@ BUFFERED: dict[str, str] = {
 
 
 @pytest.mark.parametrize("scene", EACH)
-def test_scene(script: Callable[..., Any], scene: str) -> None:
+def test_each_scene_gives_the_expected_commands(script: Callable[..., Any], scene: str) -> None:
     Play(script, **buffering()).act(EACH[scene])
 
 
 @pytest.mark.parametrize("scene", BUFFERED)
-def test_buffered_scene(script: Callable[..., Any], scene: str) -> None:
+def test_each_buffered_scene_gives_the_expected_commands(script: Callable[..., Any], scene: str) -> None:
     Play(script, **buffering(size=2)).act(BUFFERED[scene])
 
 
@@ -189,7 +189,7 @@ def test_every_scene_is_played() -> None:
 # ---- staleness
 
 
-def test_what_is_too_stale_is_ended_at_once_and_its_receipt_says_why(script: Callable[..., Any]) -> None:
+def test_a_too_stale_task_is_cancelled_and_its_receipt_says_why(script: Callable[..., Any]) -> None:
     play = Play(script, **buffering(max_staleness=1))
     stale = play.f.tasks["b-0"]
     play.act("""
@@ -207,7 +207,7 @@ def test_what_is_too_stale_is_ended_at_once_and_its_receipt_says_why(script: Cal
     assert play.f.do(m.UpdateVerified(stale, m.TrainingReport(10, 1, 1.0))) == []
 
 
-def test_what_becomes_too_stale_while_it_waits_for_its_version_does_not_count(script: Callable[..., Any]) -> None:
+def test_an_update_that_becomes_too_stale_in_the_queue_is_dropped(script: Callable[..., Any]) -> None:
     play = Play(script, **buffering(max_staleness=1))
     play.act("""
         a-0 delivers              | fold a-0 x10 · 0.6, commit 1 of a-0
@@ -379,7 +379,7 @@ def test_what_learners_of_earlier_releases_hold_twice_counts_once(script: Callab
     assert [f.machine.expects(task) for task in twice] == [True, False]
 
 
-def test_what_became_too_stale_stays_so_when_max_staleness_is_raised(script: Callable[..., Any]) -> None:
+def test_a_too_stale_update_stays_so_when_max_staleness_is_raised(script: Callable[..., Any]) -> None:
     """What is in versions is remembered no longer than it could count."""
     f = script(learners=2, min_learners=1, max_rounds=10, **buffering(max_staleness=1))
     f.started("a-0", "a-1")
@@ -394,7 +394,7 @@ def test_what_became_too_stale_stays_so_when_max_staleness_is_raised(script: Cal
     assert not f.machine.expects(first)
 
 
-def test_a_restarted_controller_knows_what_it_does_not_remember(script: Callable[..., Any]) -> None:
+def test_a_restarted_controller_refuses_updates_older_than_its_record(script: Callable[..., Any]) -> None:
     """It is told what is in versions only as far back as that could count when it started."""
     resumed = Resumed(10, started_at=1000.0)
     f = script(learners=2, min_learners=2, max_rounds=20, resumed=resumed, incarnation=2, **buffering(max_staleness=1))
@@ -414,7 +414,7 @@ def test_seeds_fit_into_32_bits_however_many_versions_there_are(script: Callable
     assert len(set(seeds(f))) == 2
 
 
-def test_when_all_have_failed_they_are_asked_again_at_once_and_then_no_more(script: Callable[..., Any]) -> None:
+def test_if_all_learners_fail_they_are_asked_again_until_the_last_attempt(script: Callable[..., Any]) -> None:
     f = script(learners=2, max_rounds=10, **buffering())
     f.started("a-0", "a-1")
     f.uploads("a-0")
@@ -426,7 +426,7 @@ def test_when_all_have_failed_they_are_asked_again_at_once_and_then_no_more(scri
     assert f.fails("a-1") == ["Failed: NoUpdates at 1"]
 
 
-def test_when_all_fail_before_any_update_has_arrived_the_end_comes_at_once(script: Callable[..., Any]) -> None:
+def test_the_run_fails_at_once_if_all_learners_fail_before_any_update(script: Callable[..., Any]) -> None:
     f = script(learners=2, max_rounds=10, **buffering())
     f.started("a-0", "a-1")
     assert f.fails("a-0", "train() raised KeyError: 'ward'") == []

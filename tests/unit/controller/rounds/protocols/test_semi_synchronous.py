@@ -76,7 +76,7 @@ PLAYS: dict[str, str] = {
 
 
 @pytest.mark.parametrize("scene", PLAYS)
-def test_scene(script: Callable[..., Any], scene: str) -> None:
+def test_each_scene_gives_the_expected_commands(script: Callable[..., Any], scene: str) -> None:
     Play(script, **PLAN).act(FIRST_ROUND + PLAYS[scene])
 
 

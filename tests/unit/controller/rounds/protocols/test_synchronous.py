@@ -165,7 +165,7 @@ PLAYS: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize("scene", PLAYS)
-def test_scene(script: Callable[..., Any], scene: str) -> None:
+def test_each_scene_gives_the_expected_commands(script: Callable[..., Any], scene: str) -> None:
     plan, text = PLAYS[scene]
     Play(script, **plan).act(text)
 
@@ -187,7 +187,7 @@ def test_metisfl_defect_a_dead_learner_hangs_a_synchronous_run_for_ever(script: 
     assert (f.end.complete, f.end.reason, f.end.published) == (True, "MaxRoundsReached", 3)
 
 
-def test_what_is_late_is_not_refused_between_two_rounds(script: Callable[..., Any]) -> None:
+def test_a_late_update_is_not_refused_between_two_rounds(script: Callable[..., Any]) -> None:
     """It is told to try again, as the round in which it counts has not begun."""
     f = script(learners=2, over_select=1, late_updates=True)
     f.started("a-0", "a-1")
