@@ -136,9 +136,11 @@ def _set_up(environment: Mapping[str, str], log: Path) -> None:
     os.close(output)
     os.environ.clear()
     os.environ.update(environment)
+    # Otherwise, all learners would draw the same random numbers. Python's own generator is reseeded automatically.
     if numpy := sys.modules.get("numpy"):
-        # Otherwise, all learners would draw the same random numbers. Python's own generator is reseeded automatically.
         numpy.random.seed()
+    if torch := sys.modules.get("torch"):
+        torch.default_generator.seed()
 
 
 def _exit(status: int) -> NoReturn:

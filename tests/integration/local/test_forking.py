@@ -65,6 +65,19 @@ def test_each_has_its_own_environment_log_and_random_numbers(
     eventually(lambda: learners[0].exit_code() is not None, "the other has ended")
 
 
+def test_each_has_its_own_random_numbers_of_pytorch(
+    tmp_path: Path, environment: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    module = "import torch" + MODULE.replace("np.random.random()", "torch.rand(2).tolist()")
+    (tmp_path / "user_code.py").write_text(module)
+    monkeypatch.chdir(tmp_path)
+    with ProcessGroup(tmp_path) as group:
+        group.prepare_to_fork(environment)
+        assert all(isinstance(start(group, environment, ordinal), ForkedProcess) for ordinal in "01")
+        first, second = (eventually(lambda file=tmp_path / o: file.exists() and file.read_text(), o) for o in "01")
+    assert first != second
+
+
 def test_the_exit_status_and_the_reason_arrive(
     tmp_path: Path, group: ProcessGroup, environment: dict[str, str]
 ) -> None:
