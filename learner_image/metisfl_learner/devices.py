@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 
 
-def automatic_device(place: int) -> str:
-    """A GPU that PyTorch can use, or else "cpu". `place`: learners on the same machine use its GPUs in turn.
+def automatic_device(ordinal: int) -> str:
+    """A GPU that PyTorch can use, or else "cpu". `ordinal`: learners on the same machine use its GPUs in turn.
 
     Only returns a GPU if PyTorch has been imported. Apple's GPUs are not chosen, for example because they do not
     support float64.
@@ -14,4 +14,4 @@ def automatic_device(place: int) -> str:
     torch = sys.modules.get("torch")
     if torch is None or not torch.cuda.is_available():
         return "cpu"
-    return f"cuda:{place % torch.cuda.device_count()}"
+    return f"cuda:{ordinal % torch.cuda.device_count()}"

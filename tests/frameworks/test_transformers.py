@@ -10,7 +10,14 @@ import pytest
 import torch
 from peft import LoraConfig, get_peft_model
 from torch import nn
-from transformers import BertConfig, BertForSequenceClassification, GPT2Config, GPT2LMHeadModel
+from transformers import (
+    BertConfig,
+    BertForSequenceClassification,
+    ByT5Tokenizer,
+    DataCollatorWithPadding,
+    GPT2Config,
+    GPT2LMHeadModel,
+)
 
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.transformers import TransformersLearner
@@ -98,3 +105,70 @@ def test_padding() -> None:
     assert batch["input_ids"].tolist() == [[3, 4, 5], [6, 9, 9]]
     assert batch["labels"].tolist() == [[3, 4, 5], [6, -100, -100]]
     assert batch["attention_mask"].tolist() == [[1, 1, 1], [1, 0, 0]]
+
+
+@pytest.mark.parametrize("micro_batch_size", [32, 3, 1])
+@pytest.mark.parametrize("column", ["labels", "label_ids"])
+def test_a_language_models_loss_is_the_mean_over_tokens(make_context, micro_batch_size, column):
+    model, ids = language_model(), [text["input_ids"] for text in texts(7)]
+    unanswered = {"input_ids": [1, 2, 3], column: [-100] * 3}
+    data = [unanswered, *({"input_ids": text, column: text} for text in ids)]
+    logits = torch.cat([model(torch.tensor([text])).logits[0, :-1] for text in ids])
+    expected = nn.functional.cross_entropy(logits, torch.tensor([token for text in ids for token in text[1:]])).item()
+    model = get_peft_model(model, LoraConfig(task_type="CAUSAL_LM", fan_in_fan_out=True))
+    splits = {"train": data, "test": data}
+    learner = TransformersLearner(make_context(), model, splits, micro_batch_size=micro_batch_size)
+    assert learner.evaluate(learner.initial_weights()).metrics == {"loss": pytest.approx(expected)}
+    result = learner.train(learner.initial_weights(), task(learning_rate=0.0))
+    assert result.metrics == {"train_loss": pytest.approx(expected)}
+    assert all(np.isfinite(array).all() for array in result.weights.values())
+
+
+@pytest.mark.parametrize("label", [{"label": -1}, {"label": None}, {}], ids=str)
+def test_a_test_split_without_labels_is_not_used(make_context, label):
+    splits = {"train": texts(20, labels=1), "test": [{"input_ids": [1, 2], **label}] * 7}
+    learner = TransformersLearner(make_context(), classifier(), splits | {"validation": texts(5, labels=0)})
+    assert (learner.train_examples, learner.test_examples) == (20, 5)
+    learner = TransformersLearner(make_context(), classifier(), splits)
+    assert (learner.train_examples, learner.test_examples) == (18, 2)
+    assert "UnlabelledTestSplit" in learner.context.warnings.messages
+
+
+def test_text_columns_are_removed_only_for_the_collators_of_transformers(make_context):
+    data = [text | {"text": "a", "tags": text["input_ids"]} for text in texts(30, labels=1)]
+
+    def custom(examples):
+        assert examples[0]["text"] == "a"
+        return padded(examples, 0)
+
+    collators = (DataCollatorWithPadding(ByT5Tokenizer()), custom)
+    learners = [TransformersLearner(make_context(), classifier(), data, collator=each) for each in collators]
+    found, expected = (each.evaluate(each.initial_weights()).metrics for each in learners)
+    assert found == pytest.approx(expected)
+
+
+@pytest.mark.parametrize("lora", [False, True])
+@pytest.mark.parametrize("mixed_precision", [None, torch.float16])
+def test_a_float16_checkpoint_is_fine_tuned(make_context, lora, mixed_precision):
+    def checkpoint():
+        model = classifier().half()
+        return get_peft_model(model, LoraConfig(task_type="SEQ_CLS", target_modules="all-linear")) if lora else model
+
+    data = [{"input_ids": [2 + i % 2, 5], "labels": i % 2} for i in range(20)]
+    splits = {"train": data, "test": data}
+    learner = TransformersLearner(make_context(), checkpoint(), splits, mixed_precision=mixed_precision)
+    weights = learner.train(learner.initial_weights(), task(epochs=8, learning_rate=0.02)).weights
+    loss = learner.evaluate(weights).metrics["loss"]
+    assert loss < 0.1
+    published = checkpoint().eval()
+    published.load_state_dict({name: torch.tensor(a) for name, a in {**weights, **learner.frozen_weights()}.items()})
+    assert published(**padded(data, 0)).loss.item() == pytest.approx(loss, abs=1e-3)
+
+
+def test_labels_and_vocabulary_are_compared_between_sites(make_context):
+    model, tokenizer = classifier(), ByT5Tokenizer()
+    assert not TransformersLearner(make_context(), model, texts(9)).input_names
+    model.config.id2label = {1: "broken", 0: "fine"}
+    expected = {"classes": ["fine", "broken"], "vocabulary": tokenizer.convert_ids_to_tokens(range(len(tokenizer)))}
+    for options in ({"tokenizer": tokenizer}, {"collator": DataCollatorWithPadding(tokenizer)}):
+        assert TransformersLearner(make_context(), model, texts(9), **options).input_names == expected

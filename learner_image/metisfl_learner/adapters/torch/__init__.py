@@ -1,6 +1,7 @@
 """PyTorch: `TorchLearner` has the training loop, for a module and its data."""
 
 from metisfl_learner.adapters.common import EVALUATION_BATCH
+from metisfl_learner.adapters.torch.batch_norm import names_without_batch_norm
 from metisfl_learner.adapters.torch.batches import Examples
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm
 from metisfl_learner.adapters.torch.learner import TorchLearner
@@ -16,5 +17,6 @@ __all__ = [
     "OptimizerFactory",
     "ProximalTerm",
     "TorchLearner",
+    "names_without_batch_norm",
     "tied_names",
 ]

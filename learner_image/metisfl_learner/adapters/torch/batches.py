@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cached_property
+from itertools import islice
 from typing import Any, Protocol, TypeAlias
 
 import numpy as np
 import torch
 from torch import Tensor
-from torch.utils.data import DataLoader, Dataset, IterableDataset, Sampler, Subset, TensorDataset
+from torch.utils.data import (
+    DataLoader,
+    Dataset,
+    IterableDataset,
+    RandomSampler,
+    Sampler,
+    Subset,
+    SubsetRandomSampler,
+    TensorDataset,
+    WeightedRandomSampler,
+)
 
-from metisfl_learner.adapters.common import EVALUATION_BATCH, batches_in_order, class_labels
+from metisfl_learner.adapters.common import batches_in_order, class_labels
 from metisfl_learner.adapters.torch.calls import TARGETS
 from metisfl_learner.learner import Array, TrainingTask
 
@@ -24,10 +35,6 @@ Collate: TypeAlias = Callable[[list[Any]], Any]
 """From examples to a batch, as in a DataLoader."""
 
 
-EVALUATION_BYTES = 2**24
-"""Memory of the examples in a batch that is only evaluated, at most, unless a single one takes more."""
-
-
 class Batches(Protocol):
     """The examples of a learner, in batches as a DataLoader gives them."""
 
@@ -38,12 +45,17 @@ class Batches(Protocol):
         """Where they come from."""
         ...
 
-    def for_training(self, task: TrainingTask) -> Iterator[Any]:
-        """As many batches as the task asks for. Reports progress, and so may raise TaskCancelled."""
+    def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
+        """As many batches as the task asks for. If it asks for steps, batches in a fixed order continue after the
+        `done` ones of earlier tasks. Reports progress, and so may raise TaskCancelled."""
         ...
 
-    def for_evaluation(self) -> Iterable[Any]:
-        """Each example once."""
+    def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
+        """Each example once. `size` gives the batch size for data that have none of their own."""
+        ...
+
+    def size(self, task: TrainingTask) -> int:
+        """How many examples a batch of the task has; 1 if that is not known."""
         ...
 
     def an_epoch(self, task: TrainingTask) -> int:
@@ -118,11 +130,14 @@ class DatasetBatches:
         self._collate = collate
         self.examples: int = len(dataset)
 
-    def for_training(self, task: TrainingTask) -> Iterator[Any]:
+    def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
         return self._at(task.batches(self.examples))
 
-    def for_evaluation(self) -> Iterable[Any]:
-        return self._at(batches_in_order(self.examples, self._evaluated_at_once))
+    def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
+        return self._at(batches_in_order(self.examples, size()))
+
+    def size(self, task: TrainingTask) -> int:
+        return min(task.batch_size, self.examples)
 
     def an_epoch(self, task: TrainingTask) -> int:
         return -(-self.examples // task.batch_size)
@@ -132,12 +147,6 @@ class DatasetBatches:
 
     def first(self) -> Any:
         return next(self._at(batches_in_order(min(self.examples, 2))))
-
-    @cached_property
-    def _evaluated_at_once(self) -> int:
-        few = self.first()
-        size = sum(tensor.nbytes for tensor in _tensors_in(few)) // max(1, batch_size(few))
-        return min(EVALUATION_BATCH, max(1, EVALUATION_BYTES // max(1, size)))
 
     def _at(self, batches: Iterable[Array]) -> Iterator[Any]:
         if isinstance(self.dataset, Columns):
@@ -158,11 +167,12 @@ class LoaderBatches:
                 f"its batch size of {loader.batch_size}"
             )
 
-    def for_training(self, task: TrainingTask) -> Iterator[Any]:
+    def for_training(self, task: TrainingTask, done: int) -> Iterator[Any]:
+        start = done % len(self._loader) if task.steps else 0
         total, number = task.steps or task.epochs * len(self._loader), 0
         while number < total:
             before = number
-            for batch in self._loader:
+            for batch in self._loader if number else _from_batch(start, self._loader):
                 task.report(number / total)
                 yield batch
                 number += 1
@@ -171,8 +181,11 @@ class LoaderBatches:
             if number == before:
                 raise ValueError("the train DataLoader gives no batch")
 
-    def for_evaluation(self) -> Iterable[Any]:
+    def for_evaluation(self, size: Callable[[], int]) -> Iterable[Any]:
         return self._loader
+
+    def size(self, task: TrainingTask) -> int:
+        return getattr(self._loader.batch_sampler, "batch_size", 1)
 
     def an_epoch(self, task: TrainingTask) -> int:
         del task
@@ -185,14 +198,30 @@ class LoaderBatches:
         return next(iter(self._loader))
 
 
+def _from_batch(start: int, loader: DataLoader[Any]) -> Iterable[Any]:
+    """The rest of a pass over a loader; a whole pass if the loader shuffles, as it then has no order to continue."""
+    if not start or isinstance(_sampler_of(loader), RandomSampler | SubsetRandomSampler | WeightedRandomSampler):
+        return loader
+    if loader.batch_sampler is None or type(loader).__iter__ is not DataLoader.__iter__:
+        return islice(loader, start, None)
+    # Skip indices, so that the examples before the start are not loaded. DataLoader refuses to set these attributes.
+    rest = copy.copy(loader)
+    vars(rest).update(batch_sampler=islice(loader.batch_sampler, start, None), persistent_workers=False)
+    return rest
+
+
+def _sampler_of(loader: DataLoader[Any]) -> Any:
+    # A custom batch_sampler need not have a sampler; the loader's is then one over the whole data set.
+    return getattr(loader.batch_sampler, "sampler", loader.sampler)
+
+
 def _examples_of(name: str, loader: DataLoader[Any]) -> int:
     """How many examples a pass over a loader uses. A sampler may leave some out."""
     if isinstance(loader.dataset, IterableDataset):
         raise TypeError(f"the data set of the {name} DataLoader has no length; a map-style data set is needed")
     if loader.batch_sampler is None:  # each item of the data set is a batch
         return sum(batch_size(batch) for batch in loader)
-    # A batch_sampler of one's own need not have a sampler; the loader's is then one over the whole data set.
-    sampler = getattr(loader.batch_sampler, "sampler", loader.sampler)
+    sampler = _sampler_of(loader)
     if not hasattr(sampler, "__len__"):
         raise TypeError(f"the sampler of the {name} DataLoader, {type(sampler).__name__}, has no length")
     return len(sampler)
@@ -210,12 +239,12 @@ def batch_size(batch: Any) -> int:
     return 0
 
 
-def _tensors_in(batch: Any) -> Iterator[Tensor]:
+def tensors_in(batch: Any) -> Iterator[Tensor]:
     if isinstance(batch, Tensor):
         yield batch
     elif isinstance(batch, Mapping | tuple | list):
         for value in batch.values() if isinstance(batch, Mapping) else batch:
-            yield from _tensors_in(value)
+            yield from tensors_in(value)
 
 
 def parts_of(batch: Any, size: int | None) -> list[Any]:
@@ -261,6 +290,19 @@ def labels_of(dataset: Dataset[Any]) -> Array | None:
         dataset = Columns("train", dataset.tensors)
     targets = dataset.targets if isinstance(dataset, Columns) else _targets_of(dataset)
     return class_labels(targets.cpu() if isinstance(targets, Tensor) else targets)
+
+
+def class_names(dataset: Any) -> list[str]:
+    """The names of the classes in the order of their indices, where a data set of torchvision or Hugging Face has
+    them; otherwise empty."""
+    if isinstance(dataset, Subset):
+        return class_names(dataset.dataset)
+    if isinstance(indices := getattr(dataset, "class_to_idx", None), Mapping):
+        return [str(name) for name in sorted(indices, key=indices.__getitem__)]
+    if isinstance(features := getattr(dataset, "features", None), Mapping):
+        label = next((features[name] for name in TARGETS if name in features), None)
+        return list(getattr(getattr(label, "feature", label), "names", ()))  # labels of tokens are a list
+    return []
 
 
 def _targets_of(dataset: Any) -> Any:

@@ -13,15 +13,18 @@ NVIDIA_DRIVER = Path("/dev/nvidiactl")
 """Is there where a process may use an NVIDIA GPU."""
 
 
-def place(context: LearnerContext, model: nn.Module, loss: object) -> None:
+def move_to_device(context: LearnerContext, model: nn.Module, loss: object = None) -> torch.device:
     """Move a model, and a loss that has tensors of its own, to `context.device`. A model that is on a GPU stays there.
 
+    Returns the device. A GPU becomes the current one of this thread, which `.cuda()` and `device="cuda"` refer to.
     Raises ParameterError when there is no such device.
     """
     found = next((parameter.device for parameter in model.parameters()), torch.device("cpu"))
     if found.type == "cpu":
         found = _checked(context.device)
         model.to(found)
+    if found.type == "cuda" and found.index is not None:
+        torch.cuda.set_device(found)
     if isinstance(loss, nn.Module):
         loss.to(found)
     if found.type != "cpu":
@@ -30,6 +33,7 @@ def place(context: LearnerContext, model: nn.Module, loss: object) -> None:
         context.logger.warning(
             "training on the CPU although there is a GPU: PyTorch %s cannot use it. %s", torch.__version__, _remedy()
         )
+    return found
 
 
 def _remedy() -> str:

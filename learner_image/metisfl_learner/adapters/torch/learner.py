@@ -2,61 +2,55 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import math
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cached_property
 from typing import Any
 
 import torch
 from torch import nn
 
-from metisfl_learner.adapters.common import ExampleMeans, seed_generators
-from metisfl_learner.adapters.torch import weights as state
-from metisfl_learner.adapters.torch.batch_norm import normalises_batches, without_single_examples
-from metisfl_learner.adapters.torch.batches import (
-    Collate,
-    Examples,
-    batch_size,
-    batches_of,
-    labels_of,
-    moved,
-    parts_of,
-)
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
+from metisfl_learner.adapters.torch.batches import Collate, Examples, batch_size, moved, parts_of
 from metisfl_learner.adapters.torch.calls import call
-from metisfl_learner.adapters.torch.devices import place
-from metisfl_learner.adapters.torch.gradients import Correction, GradientTerm, ProximalTerm
+from metisfl_learner.adapters.torch.devices import move_to_device
+from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example, evaluation_size
 from metisfl_learner.adapters.torch.kept_state import KeptState
-from metisfl_learner.adapters.torch.losses import BatchLoss, LossFunction, scores_of
+from metisfl_learner.adapters.torch.labels import predicted_tokens
+from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of
+from metisfl_learner.adapters.torch.means import Mean, Means, WeightedFloat, mean_of
 from metisfl_learner.adapters.torch.metrics import Collected, Metric
+from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.optimizers import GradientDescent, OptimizerFactory, require_factory
-from metisfl_learner.adapters.torch.personal import PersonalTensors
-from metisfl_learner.adapters.torch.schedules import SchedulerFactory, scheduled, scheduler_after
-from metisfl_learner.adapters.torch.sending import Send, roles
-from metisfl_learner.adapters.torch.steps import Steps
-from metisfl_learner.learner import (
-    Array,
-    Capability,
-    Evaluation,
-    Learner,
-    LearnerContext,
-    TrainingResult,
-    TrainingTask,
-    Weights,
+from metisfl_learner.adapters.torch.precision import (
+    continued_scaler,
+    convert_to_float32,
+    needs_float32,
+    without_float16,
 )
+from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
+from metisfl_learner.adapters.torch.sending import Send
+from metisfl_learner.adapters.torch.steps import Steps
+from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
 
 _TRIAL_RATE = 0.01
 """A learning rate for the optimiser of the check before the first task, which takes no step."""
 
 
-class TorchLearner(Learner):
+class TorchLearner(ModuleLearner):
     """A learner around a torch module, which is moved to `context.device`.
 
     - `train`, `test`: as in `Examples`; `test` may be empty or None.
     - `loss`: maps the model's outputs and the targets to the mean loss of a batch. Without it, the loss that the model
-      returns counts, and otherwise cross-entropy.
+      returns counts, and otherwise cross-entropy, which refuses targets that are not classes.
     - `optimizer`: makes an optimiser from parameters and a learning rate. Each task has a new one.
-    - `scheduler`: makes a scheduler from the optimiser; it is stepped after each epoch, from the first round on.
+    - `scheduler`: makes a scheduler from the optimiser. It continues over the rounds.
+    - `scheduler_interval`: whether the scheduler is stepped after each "epoch" or each "step".
+    - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step.
     - `metrics`: functions of the outputs and targets of all held-out examples, by name. Override `measure` for metrics
-      that are means over examples; it has loss and, for class labels, accuracy.
+      that are means over examples; it has loss and, for classification, accuracy.
     - `keep_optimizer`: each task's optimiser begins with the state of the last one, such as Adam's moments.
     - `mixed_precision`: torch.bfloat16 or torch.float16, for what torch.autocast computes in it.
     - `collate`: makes a batch of the examples of a data set, as in a DataLoader.
@@ -70,7 +64,6 @@ class TorchLearner(Learner):
     """
 
     framework = "torch"
-    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
 
     def __init__(
         self,
@@ -82,6 +75,8 @@ class TorchLearner(Learner):
         optimizer: OptimizerFactory = GradientDescent,
         *,
         scheduler: SchedulerFactory | None = None,
+        scheduler_interval: Interval = "epoch",
+        max_grad_norm: float | None = None,
         metrics: Mapping[str, Metric] | None = None,
         keep_optimizer: bool = False,
         mixed_precision: torch.dtype | None = None,
@@ -89,40 +84,35 @@ class TorchLearner(Learner):
         send: Send = "all",
         micro_batch_size: int | None = None,
     ) -> None:
-        super().__init__(context)
-        torch.set_num_threads(context.threads)
-        place(context, model, loss)
-        self.model = model
-        self._loss = BatchLoss(loss)
         require_factory("optimizer", optimizer, "lambda parameters, lr: torch.optim.Adam(parameters, lr)")
-        if scheduler is not None:
-            example = "lambda optimizer: torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9)"
-            require_factory("scheduler", scheduler, example)
-        self._scheduler = scheduler
+        for name, value in (("max_grad_norm", max_grad_norm), ("micro_batch_size", micro_batch_size)):
+            if value is not None and not value > 0:
+                raise ValueError(f"{name} is {value}; it must be above 0, or None")
+        move_to_device(context, model, loss)
+        self._converted_to_float32 = needs_float32(model, optimizer, mixed_precision)
+        if self._converted_to_float32:
+            context.logger.info("the model's float16 parameters are trained and published as float32")
+            required = convert_to_float32(model)
+            mixed_precision = mixed_precision or required
+        super().__init__(context, model, train, test, collate, send)
+        self._loss = BatchLoss(loss, context.warn)
+        self._lr_schedule = None if scheduler is None else Schedule(scheduler, scheduler_interval)
+        self._max_grad_norm = max_grad_norm
         self._metrics = metrics or {}
         self._kept = KeptState(context) if keep_optimizer else None
         self._precision = mixed_precision
-        self._scaler = torch.amp.GradScaler(self._device.type) if mixed_precision == torch.float16 else None
-        if optimizer is GradientDescent and (scheduler or keep_optimizer or self._scaler):
+        self._loss_scale = KeptArrays(context, "loss-scale") if mixed_precision == torch.float16 else None
+        if optimizer is GradientDescent and (scheduler or keep_optimizer or self._loss_scale):
             optimizer = _sgd
         self._optimizer = optimizer
         self._micro_batch_size = micro_batch_size
-        self._train = batches_of("train", train, collate)
-        self._test = batches_of("test", test, collate)
-        self.train_examples = self._train.examples
-        self.test_examples = self._test.examples
-        if self.train_examples == 0 and not context.evaluator:
-            raise ValueError("there are no training examples")
-        self._roles = roles(model, send)
-        self.ties = self._roles.ties
-        self.not_trainable = [name for name in state.not_trainable(model) if name in self._roles.sent]
-        self._personal = self._personal_tensors()
-
-    def initial_weights(self) -> Weights:
-        return self._weights()
-
-    def train_labels(self) -> Array | None:
-        return labels_of(self._train.dataset)
+        if hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
+            context.warn(
+                "LightningHooksIgnored",
+                f"TorchLearner only calls forward() of {type(model).__name__}, and ignores its training_step(), "
+                "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
+                "runs them",
+            )
 
     def check_one_batch(self) -> None:
         with _unchanged(self.model):
@@ -132,50 +122,41 @@ class TorchLearner(Learner):
             if type(self).evaluate is TorchLearner.evaluate and self.test_examples:
                 self._try_to_evaluate()
 
-    def frozen_weights(self) -> Weights:
-        return state.views_of(self.model, self._roles.frozen)
-
-    def load_frozen_weights(self, weights: Weights) -> None:
-        state.load(self.model, weights)
-
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        torch.manual_seed(seed_generators(self.context, task))
-        self._load(weights)
-        self.model.train()
-        parameters = self._trainable_parameters()
-        optimizer = self._optimizer(parameters, task.learning_rate)
-        if self._kept is not None:
-            self._kept.restore(optimizer)
-        steps = Steps(optimizer, self._terms(parameters, task), self._scaler)
-        means = ExampleMeans()
-        for batch in self._batches(optimizer, task):
-            loss = steps.take(self._losses(batch))
-            means.add({"train_loss": _precise(loss)}, batch_size(batch) or 1)
-        if self._kept is not None:
-            self._kept.keep(optimizer)
-        if self._personal is not None:
-            self._personal.keep()
+        with self._during_training(weights, task) as batches, self._scaler() as scaler:
+            self._set_mode(training=True)
+            parameters = self._trainable_parameters()
+            optimizer = self._optimizer(parameters, task.learning_rate)
+            if self._kept is not None:
+                self._kept.restore(optimizer)
+            steps = Steps(optimizer, parameters, self._terms(parameters, task), scaler, self._max_grad_norm)
+            for batch in self._batches(batches, optimizer, task):
+                steps.take(self._losses(batch))
+            if self._kept is not None:
+                self._kept.keep(optimizer)
         return TrainingResult(
             self._weights(),
             self.train_examples,
             batches=steps.taken,
-            metrics=means.result(),
+            metrics=steps.means.result(),
             epochs=self._train.passes(task),
         )
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        self._load(weights)
-        self.model.eval()
-        means = ExampleMeans()
-        collected = Collected(self._metrics, self.context.logger)
+        self._set_mode(training=False)
+        examples, means, collected = 0, Means(), Collected(self._metrics, self.context.logger)
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
-        with torch.no_grad(), self._autocast():
-            for batch in self._parts(self._test.for_evaluation()):
+        with self._during_evaluation(weights), torch.no_grad(), self._autocast():
+            for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
                 outputs, targets = self._forward(batch)
-                metrics = {name: _precise(value) for name, value in self.measure(outputs, targets).items()}
-                means.add(metrics, batch_size(batch) or batch_size(targets))
-                collected.add(outputs, targets)
-        return Evaluation(examples=means.examples, metrics={**means.result(), **collected.result()})
+                size = batch_size(batch) or batch_size(targets)
+                examples += size
+                means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
+                collected.add(outputs, targets, self._loss.ignored_label)
+        metrics = means.result()
+        if math.isnan(metrics.get("accuracy", 0)):
+            del metrics["accuracy"]  # soft targets have none
+        return Evaluation(examples, {**metrics, **collected.result()})
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         """Call the model with a batch, which is on its device. Override it for batches that `call` does not know."""
@@ -183,35 +164,77 @@ class TorchLearner(Learner):
 
     def measure(self, outputs: Any, targets: Any) -> Mapping[str, Any]:
         """Metrics of one batch, each a mean over its examples: numbers, or tensors of one number."""
-        metrics = {"loss": self._loss(outputs, targets)}
-        scores = scores_of(outputs)
-        tensors = isinstance(scores, torch.Tensor) and isinstance(targets, torch.Tensor)
-        if tensors and scores.ndim == 2 and targets.ndim == 1 and not targets.is_floating_point():
-            metrics["accuracy"] = (scores.argmax(dim=1) == targets).float().mean()
-        if type(self).measure is not TorchLearner.measure:
-            # Classes with metrics of their own may calculate with these numbers, for example in `math` or `round`.
-            return {name: float(value) for name, value in metrics.items()}
-        return metrics
+        return {name: WeightedFloat(mean) for name, mean in self._default_means(outputs, targets).items()}
+
+    def loss_terms(self, batch: Any) -> int:
+        """How many terms the loss of a batch is the mean of: its examples or, in a dictionary, its labelled tokens.
+
+        Override it for other losses. It is not used for those that call a classification loss of PyTorch.
+        """
+        tokens = predicted_tokens(self.model, batch)
+        return batch_size(batch) if tokens is None else tokens
+
+    def _loss_weight(self, batch: Any, default: int) -> int:
+        """`default` is for batches of a custom type, whose size is not known."""
+        return self.loss_terms(batch) or (0 if batch_size(batch) else default)
+
+    @property
+    def _has_own_measure(self) -> bool:
+        return getattr(self.measure, "__func__", None) is not TorchLearner.measure
+
+    def _batch_means(self, outputs: Any, targets: Any, examples: int, loss_terms: int) -> dict[str, Mean]:
+        if self._has_own_measure:
+            means = {name: mean_of(value, examples) for name, value in self.measure(outputs, targets).items()}
+        else:
+            means = self._default_means(outputs, targets)
+        return {name: mean.or_weight(loss_terms) for name, mean in means.items()}
+
+    def _default_means(self, outputs: Any, targets: Any) -> dict[str, Mean]:
+        loss = self._loss(outputs, targets)
+        accuracy = self._batch_accuracy(loss, scores_of(outputs), targets)
+        return {"loss": loss.mean()} | ({} if accuracy is None else {"accuracy": accuracy})
+
+    def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
+        return loss.accuracy(scores, targets)
+
+    def _evaluation_size(self) -> int:
+        return evaluation_size(self._example_bytes, self._training_batch_size)
+
+    @cached_property
+    def _example_bytes(self) -> int:
+        with _unchanged(self.model):
+            return bytes_per_example(self.model, self._forward, next(self._parts([self._test.first()])))
+
+    def _set_mode(self, *, training: bool) -> None:
+        frozen = self._frozen_norms
+        self.model.train(training)
+        for layer in frozen:
+            layer.eval()
+
+    @cached_property
+    def _frozen_norms(self) -> list[nn.Module]:
+        """Found before the first change of mode, so that a subclass may freeze layers at the end of its constructor."""
+        return frozen_norms(self.model)
 
     def _try_to_train(self) -> None:
         """What a task does, except that the model stays as it is."""
-        self.model.train()
+        self._set_mode(training=True)
         parameters = self._trainable_parameters()
         optimizer = self._optimizer(parameters, _TRIAL_RATE)
-        if self._scheduler is not None:
-            scheduler_after(1, self._scheduler, optimizer)
+        if self._lr_schedule is not None:
+            self._lr_schedule.scheduler_after(1, optimizer)
         for loss in self._losses(self._train.first()):
-            loss.backward()
+            loss.value.backward()
         for parameter in parameters:
             parameter.grad = None
 
     def _try_to_evaluate(self) -> None:
-        self.model.eval()
+        self._set_mode(training=False)
         with torch.no_grad(), self._autocast():
-            outputs, targets = self._forward(self._test.first())
-            # Metrics of one's own may need more examples, such as some of each class.
-            if type(self).measure is TorchLearner.measure:
-                self.measure(outputs, targets)
+            outputs, targets = self._forward(next(self._parts([self._test.first()])))
+            # Custom metrics may need more examples, such as some of each class.
+            if not self._has_own_measure:
+                self._default_means(outputs, targets)
 
     def _trainable_parameters(self) -> list[nn.Parameter]:
         parameters = [p for p in self.model.parameters() if p.requires_grad]
@@ -219,58 +242,38 @@ class TorchLearner(Learner):
             raise ValueError("no parameter of the model requires a gradient, so there is nothing to train")
         return parameters
 
-    def _batches(self, optimizer: Any, task: TrainingTask) -> Iterator[Any]:
-        batches = self._train.for_training(task)
-        if self._scheduler is not None:
-            batches = scheduled(batches, self._scheduler, optimizer, task, self._train.an_epoch(task))
-        return without_single_examples(batches) if normalises_batches(self.model) else batches
+    def _batches(self, batches: Iterator[Any], optimizer: Any, task: TrainingTask) -> Iterator[Any]:
+        if self._lr_schedule is not None:
+            batches = self._lr_schedule.over(batches, optimizer, task, self._train.an_epoch(task))
+        if not normalises_batches(self.model):
+            return batches
+        if self._micro_batch_size and self._micro_batch_size < self._train.size(task):
+            self.context.warn(
+                "BatchNormInMicroBatches",
+                f"BatchNorm normalises each micro-batch of {self._micro_batch_size} examples separately, so the steps "
+                "differ from those of whole batches. To avoid that, raise micro_batch_size or freeze these layers",
+            )
+        return without_single_examples(batches)
 
-    def loss_terms(self, batch: Any) -> int:
-        """How many terms the loss of a batch is the mean of. Override it where these are not the examples."""
-        return batch_size(batch)
-
-    def _losses(self, batch: Any) -> Iterator[torch.Tensor]:
-        """The loss of a batch as a sum over its parts."""
-        parts = parts_of(batch, self._micro_batch_size)
-        terms = [self.loss_terms(part) for part in parts]
-        for part, count in zip(parts, terms, strict=True):
+    def _losses(self, batch: Any) -> Iterator[Mean]:
+        """The losses of a batch's parts."""
+        for part in parts_of(batch, self._micro_batch_size):
             with self._autocast():
                 loss = self._loss(*self._forward(part))
-            yield loss * (count / max(1, sum(terms))) if len(parts) > 1 else loss
+            yield loss.mean().or_weight(self._loss_weight(part, 1))
 
     def _parts(self, batches: Iterable[Any]) -> Iterator[Any]:
         return (part for batch in batches for part in parts_of(batch, self._micro_batch_size))
 
     def _forward(self, batch: Any) -> tuple[Any, Any]:
-        return self.outputs_and_targets(moved(batch, self._device))
+        batch = moved(batch, self._device)
+        return self.outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
 
-    def _terms(self, parameters: Sequence[nn.Parameter], task: TrainingTask) -> Iterator[GradientTerm]:
-        if task.proximal_mu:
-            # What is not sent has no received value to stay near to.
-            sent = {id(p) for name, p in self.model.named_parameters() if name in self._roles.sent}
-            yield ProximalTerm((p for p in parameters if id(p) in sent), task.proximal_mu)
-        if task.correction is not None:
-            yield Correction(self.model, task.correction)
+    def _scaler(self) -> AbstractContextManager[Any]:
+        return nullcontext() if self._loss_scale is None else continued_scaler(self._loss_scale, self._device)
 
     def _autocast(self) -> AbstractContextManager[Any]:
         return nullcontext() if self._precision is None else torch.autocast(self._device.type, dtype=self._precision)
-
-    def _weights(self) -> Weights:
-        return state.weights_of(self.model, self._roles.sent)
-
-    def _load(self, weights: Weights) -> None:
-        state.load(self.model, weights)
-        if self._personal is not None:
-            self._personal.restore()
-
-    def _personal_tensors(self) -> PersonalTensors | None:
-        names = self._roles.personal
-        if names and self.context.evaluator:
-            raise ValueError(
-                f"'{names[0]}' is trained and not sent, so an evaluator has no values for it: send it, or use no "
-                "evaluators"
-            )
-        return PersonalTensors(self.context, self.model, names) if names else None
 
     @property
     def _device(self) -> torch.device:
@@ -280,13 +283,6 @@ class TorchLearner(Learner):
 def _sgd(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
     """The same steps as GradientDescent's, in an optimiser that schedulers and scalers can work with."""
     return torch.optim.SGD(parameters, lr=learning_rate)
-
-
-def _precise(value: Any) -> Any:
-    """A number that many others can be added to; it stays on its device, and of those Apple's has no float64."""
-    if not isinstance(value, torch.Tensor):
-        return value
-    return value.to(torch.float32 if value.device.type == "mps" else torch.float64)
 
 
 @contextmanager

@@ -4,10 +4,17 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import torch
-from torch import Tensor, nn
+from torch import Tensor
+
+from metisfl_learner.adapters.torch.classification import ClassificationCall, ClassificationCalls, label_accuracy
+from metisfl_learner.adapters.torch.default_loss import DefaultLoss
+from metisfl_learner.adapters.torch.labels import IGNORED
+from metisfl_learner.adapters.torch.means import Mean
+from metisfl_learner.pending_warnings import Warn
 
 LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
 """From the model's outputs and the targets of a batch to their mean loss."""
@@ -23,31 +30,57 @@ def _output(outputs: Any, name: str) -> Any:
     return outputs.get(name) if isinstance(outputs, Mapping) else getattr(outputs, name, None)
 
 
+@dataclass(frozen=True)
+class Loss:
+    """The loss of a batch, and the one classification loss that it was computed with, if that is known."""
+
+    value: Tensor
+    call: ClassificationCall | None = None
+
+    @property
+    def ignored_label(self) -> int:
+        return IGNORED if self.call is None else self.call.ignored_label
+
+    def mean(self) -> Mean:
+        return Mean(self.value, None if self.call is None else self.call.denominator())
+
+    def accuracy(self, scores: Any, targets: Any) -> Mean | None:
+        """None if it is not known how the scores predict the targets."""
+        if not isinstance(targets, Tensor):
+            return None
+        call = self.call if self.call is not None and self.call.result is self.value else None
+        has_classes = isinstance(scores, Tensor) and scores.ndim == 2 and scores.shape[1] > 1
+        has_labels = has_classes and targets.shape == scores.shape[:1] and not targets.is_floating_point()
+        # A classifier's own scores and labels come first, as margins and smoothing change them for the loss only.
+        if has_labels and (call is None or call.scores.shape == scores.shape):
+            return label_accuracy(scores.argmax(dim=1), targets, self.ignored_label)
+        return None if call is None else call.accuracy()
+
+
 class BatchLoss:
     """The given function; without one the loss that the model returned, or else cross-entropy."""
 
-    def __init__(self, function: LossFunction | None) -> None:
-        self.function = function
+    def __init__(self, function: LossFunction | None, warn: Warn) -> None:
+        self._function = function
+        self._default = DefaultLoss(warn)
         self._shapes_fit = False
+        self.ignored_label = IGNORED
+        """That of the last batch."""
 
-    def __call__(self, outputs: Any, targets: Any) -> Tensor:
-        if self.function is None:
-            own: Tensor | None = _output(outputs, "loss")
-            if own is not None:
-                return own
-            if targets is None:
-                raise ValueError("the data have no targets; in a dictionary, their name is labels")
-            scores = scores_of(outputs)
-            if not isinstance(scores, Tensor):
-                raise TypeError(
-                    f"the model returns a {type(scores).__name__}, which cross-entropy cannot take: pass loss=…, a "
-                    "function of what the model returns and the targets"
-                )
-            return nn.functional.cross_entropy(scores, targets)
-        if not self._shapes_fit:
-            refuse_broadcasting(self.function, outputs, targets)
+    def __call__(self, outputs: Any, targets: Any) -> Loss:
+        function = self._function
+        if function is None:
+            if (own := _output(outputs, "loss")) is not None:
+                return Loss(own)
+            function, outputs = self._default, scores_of(outputs)
+        elif not self._shapes_fit:
+            refuse_broadcasting(function, outputs, targets)
             self._shapes_fit = True
-        return self.function(outputs, targets)
+        with ClassificationCalls() as calls:
+            value = function(outputs, targets)
+        loss = Loss(value, calls.only)
+        self.ignored_label = loss.ignored_label
+        return loss
 
 
 def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:

@@ -7,14 +7,17 @@ from typing import Any, TypeAlias
 
 import torch
 from torch import Tensor
+from torch.nn.functional import pad
 
 from metisfl.logs import ContextLogger
 from metisfl_learner.adapters.torch.batches import mapped
+from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.losses import scores_of
 
 Metric: TypeAlias = Callable[[Any, Any], Any]
 """From the model's outputs for all held-out examples, and their targets, to a number. Both are tensors on the CPU, or
-dictionaries or tuples of them, as the model and the data have them."""
+dictionaries or tuples of them, as the model and the data have them. Batches of different lengths are padded: outputs
+with 0, labels with the one that the loss ignores, and float targets with NaN."""
 
 
 class Collected:
@@ -25,8 +28,10 @@ class Collected:
         self._log = log
         self._outputs: list[Any] = []
         self._targets: list[Any] = []
+        self._ignored_label = IGNORED
 
-    def add(self, outputs: Any, targets: Any) -> None:
+    def add(self, outputs: Any, targets: Any, ignored_label: int) -> None:
+        self._ignored_label = ignored_label
         if self._metrics:
             self._outputs.append(mapped(_on_cpu, scores_of(outputs)))
             self._targets.append(mapped(_on_cpu, targets))
@@ -35,7 +40,7 @@ class Collected:
         """The metrics by name; NaN for those that are not defined for these examples."""
         if not self._metrics:
             return {}
-        outputs, targets = _joined(self._outputs), _joined(self._targets)
+        outputs, targets = _joined(self._outputs, 0, 0.0), _joined(self._targets, self._ignored_label, torch.nan)
         return {name: self._compute(name, metric, outputs, targets) for name, metric in self._metrics.items()}
 
     def _compute(self, name: str, metric: Metric, outputs: Tensor, targets: Tensor) -> Any:
@@ -57,11 +62,20 @@ def _on_cpu(value: Any) -> Any:
     return value.to("cpu", torch.float32 if value.is_floating_point() else value.dtype)
 
 
-def _joined(batches: Sequence[Any]) -> Any:
-    """One batch of several."""
+def _joined(batches: Sequence[Any], integer_fill: int, float_fill: float) -> Any:
+    """Concatenate batches, which are padded to one shape."""
     first = batches[0]
     if isinstance(first, Mapping):
-        return {name: _joined([batch[name] for batch in batches]) for name in first}
+        return {name: _joined([batch[name] for batch in batches], integer_fill, float_fill) for name in first}
     if isinstance(first, tuple):
-        return tuple(_joined(column) for column in zip(*batches, strict=True))
-    return torch.cat(list(batches)) if isinstance(first, Tensor) else first
+        return tuple(_joined(column, integer_fill, float_fill) for column in zip(*batches, strict=True))
+    if not isinstance(first, Tensor):
+        return first
+    shape = [max(sizes) for sizes in zip(*(batch.shape[1:] for batch in batches), strict=True)]
+    fill = float_fill if first.is_floating_point() else integer_fill if first.dtype != torch.bool else False
+    return torch.cat([_padded(batch, shape, fill) for batch in batches])
+
+
+def _padded(batch: Tensor, shape: Sequence[int], fill: float) -> Tensor:
+    missing = [size - own for size, own in zip(shape, batch.shape[1:], strict=True)]
+    return pad(batch, [side for end in reversed(missing) for side in (0, end)], value=fill) if any(missing) else batch

@@ -3,36 +3,52 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeAlias
+from dataclasses import dataclass
+from typing import Any, Literal, TypeAlias
 
+from metisfl_learner.adapters.torch.optimizers import require_factory
 from metisfl_learner.learner import TrainingTask
 
 SchedulerFactory: TypeAlias = Callable[[Any], Any]
 """From an optimiser to a scheduler of torch.optim.lr_scheduler."""
 
-
-def scheduler_after(epochs: int, factory: SchedulerFactory, optimizer: Any) -> Any:
-    """A scheduler that has taken its steps for some epochs."""
-    scheduler = factory(optimizer)
-    # PyTorch warns of a scheduler that is stepped before its optimiser. Without gradients, this step changes nothing.
-    optimizer.zero_grad()
-    optimizer.step()
-    for _ in range(epochs):
-        scheduler.step()
-    return scheduler
+Interval: TypeAlias = Literal["epoch", "step"]
 
 
-def scheduled(
-    batches: Iterable[Any], factory: SchedulerFactory, optimizer: Any, task: TrainingTask, an_epoch: int
-) -> Iterator[Any]:
-    """The batches of a task, with a step of a scheduler after each epoch (`an_epoch` batches).
+@dataclass(frozen=True)
+class Schedule:
+    """A scheduler that is stepped after each epoch or after each batch, counted from the first round on.
 
-    Epochs count from the first round on. Each task has a new optimiser and scheduler, so the steps of earlier rounds
-    are taken first: all learners have the same learning rate in a round, also those that missed rounds. A task with
-    steps instead of epochs counts as one epoch.
+    Each task has a new optimiser and scheduler, so the steps of earlier rounds are taken first, as if those rounds had
+    been as long as this one. The learning rate therefore depends neither on restarts nor on missed rounds.
     """
-    scheduler = scheduler_after((task.round - 1) * (1 if task.steps else task.epochs), factory, optimizer)
-    for number, batch in enumerate(batches, start=1):
-        yield batch
-        if task.steps is None and number % an_epoch == 0:
+
+    factory: SchedulerFactory
+    interval: Interval
+
+    def __post_init__(self) -> None:
+        example = "lambda optimizer: torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9)"
+        require_factory("scheduler", self.factory, example)
+        if self.interval not in ("epoch", "step"):
+            raise ValueError(f"scheduler_interval is '{self.interval}'; it must be 'epoch' or 'step'")
+
+    def scheduler_after(self, steps: int, optimizer: Any) -> Any:
+        """A new scheduler that has been stepped so many times."""
+        scheduler = self.factory(optimizer)
+        # PyTorch warns of a scheduler that is stepped before its optimiser. Without gradients, this changes nothing.
+        optimizer.zero_grad()
+        optimizer.step()
+        for _ in range(steps):
             scheduler.step()
+        return scheduler
+
+    def over(self, batches: Iterable[Any], optimizer: Any, task: TrainingTask, an_epoch: int) -> Iterator[Any]:
+        """The batches of a task, with the scheduler's steps between them. An epoch has `an_epoch` batches, and a task
+        with steps counts as one epoch."""
+        period = 1 if self.interval == "step" else task.steps or an_epoch
+        a_round = (task.steps or task.epochs * an_epoch) // period
+        scheduler = self.scheduler_after((task.round - 1) * a_round, optimizer)
+        for number, batch in enumerate(batches, start=1):
+            yield batch
+            if number % period == 0:
+                scheduler.step()

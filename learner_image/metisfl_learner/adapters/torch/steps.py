@@ -2,36 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.gradients import GradientTerm
+from metisfl_learner.adapters.torch.means import Mean, Means
 
 
 class Steps:
     """Takes a step for the loss of each batch.
 
-    `terms` change the gradients before each step. `scaler`: for losses in float16, whose gradients would otherwise be
-    rounded to zero.
+    `terms` change the gradients of `parameters` before each step, and their norm is then clipped to `max_grad_norm`.
+    `scaler`: for losses in float16, whose gradients would otherwise be rounded to zero.
     """
 
-    def __init__(self, optimizer: Any, terms: Iterable[GradientTerm], scaler: torch.amp.GradScaler | None) -> None:
+    def __init__(
+        self,
+        optimizer: Any,
+        parameters: Sequence[nn.Parameter],
+        terms: Iterable[GradientTerm],
+        scaler: torch.amp.GradScaler | None,
+        max_grad_norm: float | None,
+    ) -> None:
         self._optimizer = optimizer
+        self._parameters = parameters
         self._terms = list(terms)
         self._scaler = scaler
+        self._max_grad_norm = max_grad_norm
         self.taken = 0
+        self.means = Means()
 
-    def take(self, losses: Iterable[Tensor]) -> Tensor:
-        """Take a step for the sum of `losses`, and return it. The gradients of each are added before the next one is
-        asked for, so that only one part of a batch is in memory."""
+    def take(self, losses: Iterable[Mean]) -> None:
+        """Take a step for the weighted mean of the losses of a batch's parts."""
         self._optimizer.zero_grad()
-        total: Any = 0.0  # a tensor would have to be copied to a GPU, which waits for the last step
-        for loss in losses:
-            (loss if self._scaler is None else self._scaler.scale(loss)).backward()
-            total = loss.detach() + total
+        self._accumulate(losses)
         if self._scaler is None:
             self._change_gradients()
             self._optimizer.step()
@@ -41,8 +48,28 @@ class Steps:
             self._scaler.step(self._optimizer)
             self._scaler.update()
         self.taken += 1
-        return total
+
+    def _accumulate(self, losses: Iterable[Mean]) -> None:
+        """Only one part is in memory at a time, and its weight is known only after its forward pass. The gradients are
+        therefore a running mean."""
+        weight: Any = 0
+        for index, loss in enumerate(losses):
+            value: Tensor = loss.value
+            weight = weight + loss.weight
+            if index:
+                share = loss.weight / (weight + (weight == 0))  # 0 while all labels were ignored
+                self._scale_gradients(1 - share)
+                value = value * share
+            (value if self._scaler is None else self._scaler.scale(value)).backward()
+            self.means.add({"train_loss": loss})
+
+    def _scale_gradients(self, factor: Any) -> None:
+        for parameter in self._parameters:
+            if parameter.grad is not None:
+                parameter.grad.mul_(factor.to(parameter.device) if isinstance(factor, Tensor) else factor)
 
     def _change_gradients(self) -> None:
         for term in self._terms:
             term.add_to_gradients()
+        if self._max_grad_norm is not None:
+            nn.utils.clip_grad_norm_(self._parameters, self._max_grad_norm)

@@ -3,26 +3,22 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.utils.data import Dataset, Subset
+from torch.utils.data import Dataset
 
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.adapters.torch.calls import TARGETS
-from metisfl_learner.adapters.transformers.padding import IGNORED, padded
+from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
+from metisfl_learner.adapters.torch.losses import Loss
+from metisfl_learner.adapters.torch.means import Mean
+from metisfl_learner.adapters.transformers.padding import Collator, padded, without_unused_columns
+from metisfl_learner.adapters.transformers.splits import train_and_test
 from metisfl_learner.learner import LearnerContext
-
-Collator: TypeAlias = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
-"""From examples to a batch, such as transformers.DataCollatorForLanguageModeling."""
-
-HELD_OUT = 10
-"""Of a data set without a test part, every tenth example is held out."""
-
-_TEST_PARTS = ("test", "validation")
 
 
 def adam_w(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
@@ -35,8 +31,9 @@ class TransformersLearner(TorchLearner):
 
     - `dataset`: tokenised examples, as dictionaries with the names of the model's arguments and `labels`. Either a
       dictionary with the parts "train" and "test" (or "validation"), as `datasets.DatasetDict` is one, or one data set,
-      of which every tenth example is held out.
+      of which every tenth example is held out. A part without labels is not used for evaluation.
     - `collator`: makes a batch of examples; by default, shorter texts are padded.
+    - `tokenizer`: its vocabulary is compared with those of the other sites; by default, the collator's tokenizer.
     - `options`: those of TorchLearner. Other defaults are AdamW, whose state is kept from task to task, and
       `send="trainable"`: of a model with LoRA, only the adapters travel.
 
@@ -52,44 +49,43 @@ class TransformersLearner(TorchLearner):
         dataset: Dataset[Any] | Mapping[str, Dataset[Any]],
         *,
         collator: Collator | None = None,
+        tokenizer: Any = None,
         **options: Any,
     ) -> None:
-        train, test = _parts(dataset)
+        train, test = train_and_test(dataset, context.warn)
         defaults = {"optimizer": adam_w, "keep_optimizer": True, "send": "trainable", "micro_batch_size": 32}
         base = model.get_base_model() if hasattr(model, "get_base_model") else model
         self._columns = {*inspect.signature(base.forward).parameters, *TARGETS}
-        # Where Transformers recognises no other type, the loss is that of a causal language model.
-        self._shifts_labels = base.loss_type in (None, "ForCausalLM") and not base.config.is_encoder_decoder
+        self._base_model = base
         pad_token = getattr(base.config, "pad_token_id", None) or 0
-        super().__init__(
-            context,
-            model,
-            train,
-            test,
-            **{"collate": collator or partial(padded, pad_token=pad_token), **defaults, **options},
-        )
+        collator = options.pop("collate", collator) or partial(padded, pad_token=pad_token)
+        collate = without_unused_columns(collator, self._columns)
+        super().__init__(context, model, train, test, collate=collate, **{**defaults, **options})
+        self._declare_names("classes", _label_names(base.config))
+        self._declare_names("vocabulary", _tokens(tokenizer or getattr(collator, "tokenizer", None)))
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         # Models pass on what they do not know to functions that refuse it.
         return super().outputs_and_targets({name: batch[name] for name in batch if name in self._columns})
 
-    def loss_terms(self, batch: Any) -> int:
-        """Losses of texts are means over their tokens; language models have none to predict the first token from."""
-        labels = batch.get("labels")
-        if not isinstance(labels, Tensor) or labels.ndim < 2 or labels.is_floating_point():
-            return super().loss_terms(batch)
-        return int((labels[:, 1:] if self._shifts_labels else labels).ne(IGNORED).sum())
+    def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
+        """The loss that a model computes itself is not observed, but the model's type says what it predicts."""
+        if loss.call is None and isinstance(scores, Tensor) and isinstance(targets, Tensor):
+            model = self._base_model
+            if model.loss_type in ("ForTokenClassification", "ForMaskedLM") and scores.shape[:-1] == targets.shape:
+                return label_accuracy(scores.argmax(dim=-1), targets)
+            if model.config.problem_type == "multi_label_classification" and scores.shape == targets.shape:
+                return binary_accuracy(scores > 0, targets)
+        return super()._batch_accuracy(loss, scores, targets)
 
 
-def _parts(dataset: Any) -> tuple[Any, Any]:
-    """Examples for training and held-out ones."""
-    if isinstance(dataset, Mapping):
-        test = next((dataset[name] for name in _TEST_PARTS if name in dataset), None)
-        if "train" not in dataset or test is None:
-            raise ValueError(f"the data set has the parts {', '.join(dataset)}; it must have train and test")
-        return dataset["train"], test
-    indices = range(len(dataset))
-    return (
-        Subset(dataset, [index for index in indices if index % HELD_OUT]),
-        Subset(dataset, [index for index in indices if index % HELD_OUT == 0]),
-    )
+def _label_names(config: Any) -> list[str]:
+    """Empty if they are Transformers' defaults, which say nothing about the classes."""
+    labels = sorted((getattr(config, "id2label", None) or {}).items())
+    return [] if all(name == f"LABEL_{index}" for index, name in labels) else [str(name) for _, name in labels]
+
+
+def _tokens(tokenizer: Any) -> list[str]:
+    """The vocabulary in the order of its ids."""
+    ids = tokenizer.get_vocab() if hasattr(tokenizer, "get_vocab") else {}
+    return sorted(ids, key=lambda token: (ids[token], token))

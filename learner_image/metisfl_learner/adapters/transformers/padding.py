@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, TypeAlias
 
 import torch
 from torch import Tensor
 from torch.nn.utils.rnn import pad_sequence
 
-IGNORED = -100
-"""Targets that do not count in the losses of PyTorch and Transformers."""
+from metisfl_learner.adapters.torch.calls import TARGETS
+from metisfl_learner.adapters.torch.labels import IGNORED
+
+Collator: TypeAlias = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
+"""From examples to a batch, such as transformers.DataCollatorForLanguageModeling."""
+
+_COLLATOR_COLUMNS = ("attention_mask", "token_type_ids", "special_tokens_mask", "chinese_ref")
+"""Columns that collators pad or use, also if the model does not take them."""
 
 MASK = "attention_mask"
 
@@ -26,7 +32,7 @@ def padded(examples: Sequence[Mapping[str, Any]], pad_token: int) -> dict[str, A
         except (TypeError, ValueError, RuntimeError):
             batch[name] = values
             continue
-        fill = {"input_ids": pad_token, "labels": IGNORED}.get(name, 0)
+        fill = IGNORED if name in TARGETS else pad_token if name == "input_ids" else 0
         if tensors[0].ndim == 0:
             batch[name] = torch.stack(tensors)
         else:
@@ -34,6 +40,33 @@ def padded(examples: Sequence[Mapping[str, Any]], pad_token: int) -> dict[str, A
             if name == "input_ids" and MASK not in examples[0] and len({len(tensor) for tensor in tensors}) > 1:
                 batch[MASK] = _mask([len(tensor) for tensor in tensors])
     return batch
+
+
+def without_unused_columns(collator: Collator, arguments: Collection[str]) -> Collator:
+    """The collators of Transformers make a tensor of each column, and fail on texts and lists that they do not pad.
+    Such columns are removed, except for the model's `arguments`. Other collators get all, as they may tokenise."""
+    if not getattr(type(collator).__call__, "__module__", "").startswith("transformers."):
+        return collator
+    used = {
+        *arguments,
+        *_COLLATOR_COLUMNS,
+        *(["offset_mapping"] if getattr(collator, "whole_word_mask", False) else []),
+    }
+
+    def collate(examples: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
+        if not isinstance(first := examples[0], Mapping):
+            return collator(examples)  # type: ignore[unreachable]  # those for language models also take bare token ids
+        names = [name for name in first if name in used or _is_rectangular([example[name] for example in examples])]
+        return collator([{name: example[name] for name in names} for example in examples])
+
+    return collate
+
+
+def _is_rectangular(column: Sequence[Any]) -> bool:
+    try:
+        return len({torch.as_tensor(value).shape for value in column}) == 1
+    except (TypeError, ValueError, RuntimeError):
+        return False
 
 
 def _mask(lengths: Sequence[int]) -> Tensor:

@@ -276,7 +276,7 @@ def test_large_examples_are_evaluated_in_smaller_batches(make_context: Context, 
     seen: list[int] = []
     learner = TorchLearner(make_context(), Classifier(1, 2), Images(), Images())
     assert learner.evaluate(learner.initial_weights()).examples == 600
-    assert seen == sizes
+    assert seen == [2, *sizes], "two examples measure the activations"
 
 
 def test_held_out_data_may_be_missing(make_context: Context) -> None:

@@ -59,6 +59,15 @@ def test_a_device_that_cannot_be_used_is_an_error_of_the_parameter(
         TorchLearner(make_context(device=name), network(), DATA, DATA)
 
 
+def test_the_chosen_gpu_becomes_the_current_device(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_gpus(monkeypatch, 2)
+    current: list[torch.device] = []
+    monkeypatch.setattr(torch.cuda, "set_device", current.append)
+    monkeypatch.setattr(devices, "_checked", torch.device)
+    TorchLearner(make_context(1, 2), nn.Identity(), DATA, DATA)
+    assert current == [torch.device("cuda:1")]
+
+
 class BlockingCopies(TorchDispatchMode):
     """Counts copies from one device to another that wait until the device has done all its work."""
 

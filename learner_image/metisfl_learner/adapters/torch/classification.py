@@ -1,0 +1,95 @@
+"""Finds out how a loss function classifies: which labels it ignores, how it weights the others, and the accuracy.
+
+Shapes do not tell that. A function may transpose or shift its arguments, and one output may be a logit, a probability
+or the value of a regression. The arguments of its call to one of PyTorch's classification losses are unambiguous.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.nn import functional
+from torch.overrides import TorchFunctionMode
+
+from metisfl_learner.adapters.torch.labels import IGNORED
+from metisfl_learner.adapters.torch.means import Mean
+
+_CATEGORICAL = (functional.cross_entropy, functional.nll_loss)
+_THRESHOLDS = {functional.binary_cross_entropy_with_logits: 0.0, functional.binary_cross_entropy: 0.5}
+
+
+@dataclass(frozen=True)
+class ClassificationCall:
+    """A call of a classification loss of torch.nn.functional. Categorical losses have the classes on axis 1."""
+
+    function: Callable[..., Tensor]
+    scores: Tensor
+    targets: Tensor
+    options: Mapping[str, Any]
+    result: Tensor
+
+    @property
+    def ignored_label(self) -> int:
+        return self.options.get("ignore_index", IGNORED)
+
+    def denominator(self) -> Tensor | int | None:
+        """What PyTorch divided the sum of the targets' losses by; None if the result is not a mean."""
+        if self.options.get("reduction", "mean") != "mean":
+            return None
+        if self.function in _THRESHOLDS:
+            return self.targets.numel()
+        if self.targets.is_floating_point():
+            return self.targets.numel() // self.targets.shape[min(1, self.targets.ndim - 1)]
+        counted, weight = self.targets != self.ignored_label, self.options.get("weight")
+        if weight is None:
+            return counted.sum()
+        return (weight[self.targets.long() * counted] * counted).sum(dtype=torch.float32)
+
+    def accuracy(self) -> Mean | None:
+        """NaN for soft targets, and None where weights may mask some of the targets."""
+        if self.function in _THRESHOLDS:
+            weighted = self.options.get("weight") is not None
+            return None if weighted else binary_accuracy(self.scores > _THRESHOLDS[self.function], self.targets)
+        if self.scores.ndim < 2:
+            return None
+        predicted = self.scores.argmax(dim=1)
+        if not self.targets.is_floating_point():
+            return label_accuracy(predicted, self.targets, self.ignored_label)
+        probability, labels = self.targets.max(dim=1)
+        return Mean((predicted == labels).float().where(probability == 1, torch.nan).mean(), labels.numel())
+
+
+class ClassificationCalls(TorchFunctionMode):
+    """A context manager that records the calls of classification losses."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._calls: list[ClassificationCall] = []
+
+    def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = function(*args, **(kwargs or {}))
+        if function in _CATEGORICAL or function in _THRESHOLDS:
+            self._calls.append(ClassificationCall(function, args[0], args[1], kwargs or {}, result))
+        return result
+
+    @property
+    def only(self) -> ClassificationCall | None:
+        """The call, if there was exactly one."""
+        return self._calls[0] if len(self._calls) == 1 else None
+
+
+def label_accuracy(predicted: Tensor, labels: Tensor, ignored: int = IGNORED) -> Mean:
+    """The fraction of correct classes, among the labels that are neither negative nor `ignored`."""
+    counted = (labels >= 0) & (labels.long() != ignored)
+    count = counted.sum()
+    return Mean(((predicted == labels) & counted).sum() / count, count)
+
+
+def binary_accuracy(predicted: Tensor, targets: Tensor) -> Mean:
+    """The fraction of correct decisions, over all labels of all examples; NaN unless all targets are 0 or 1."""
+    correct = (predicted == targets).float().where((targets == 0) | (targets == 1), torch.nan)
+    return Mean(correct.mean(), targets.numel())

@@ -1,0 +1,31 @@
+"""Labels of tokens, of which some are ignored."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.calls import TARGETS
+
+IGNORED = -100
+"""The label that the losses of PyTorch and Transformers ignore."""
+
+
+def predicted_tokens(model: nn.Module, batch: Any) -> int | None:
+    """How many labels count in the loss that a model computes for a dictionary; None unless they belong to tokens."""
+    if not isinstance(batch, Mapping):
+        return None
+    labels = next((batch[name] for name in TARGETS if name in batch), None)
+    if not isinstance(labels, Tensor) or labels.ndim < 2 or labels.is_floating_point():
+        return None
+    return int((labels[:, 1:] if _is_causal(model) else labels).ne(IGNORED).sum())
+
+
+def _is_causal(model: nn.Module) -> bool:
+    """Whether this is a language model of Transformers that predicts each token but the first from the earlier ones."""
+    # Transformers derives loss_type from the name of the class. It is None for names such as GPT2LMHeadModel.
+    if not hasattr(model, "can_generate") or model.config.is_encoder_decoder:
+        return False
+    return model.can_generate() and model.loss_type in (None, "ForCausalLM", "ForConditionalGeneration")

@@ -1,0 +1,68 @@
+"""Means over batches that differ in their number of examples, tokens or class weights."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+
+
+@dataclass(frozen=True)
+class Mean:
+    """A mean and its denominator. Both may be tensors, which stay on their device so that no batch waits for a GPU."""
+
+    value: Any
+    weight: Any
+    """None if it is not known yet."""
+
+    def __float__(self) -> float:
+        return float(self.value)
+
+    def or_weight(self, default: int) -> Mean:
+        return Mean(self.value, default) if self.weight is None else self
+
+    @property
+    def total(self) -> Any:
+        """The numerator. It is 0 for a mean of no terms, whose value is NaN."""
+        total = _precise(self.value) * self.weight
+        if isinstance(self.weight, Tensor):
+            return total.where(self.weight > 0, 0.0)
+        return total if self.weight else 0.0
+
+
+class WeightedFloat(float):
+    """A mean as an ordinary number for users' code. It keeps its weight if that code returns it unchanged."""
+
+    def __init__(self, mean: Mean) -> None:
+        self.source = mean
+
+
+def mean_of(value: Any, examples: int) -> Mean:
+    """A metric that users' code returned for a batch of so many examples."""
+    return value.source if isinstance(value, WeightedFloat) else Mean(value, examples)
+
+
+class Means:
+    """Combines the means of batches, by name."""
+
+    def __init__(self) -> None:
+        self._sums: dict[str, tuple[Any, Any]] = {}
+
+    def add(self, means: Mapping[str, Mean]) -> None:
+        for name, mean in means.items():
+            total, weight = self._sums.get(name, (0.0, 0.0))
+            self._sums[name] = total + mean.total, weight + _precise(mean.weight)
+
+    def result(self) -> dict[str, float]:
+        """NaN for a mean of no terms."""
+        return {name: float(total / weight) if weight else torch.nan for name, (total, weight) in self._sums.items()}
+
+
+def _precise(value: Any) -> Any:
+    """A number that many others can be added to. Apple's GPUs have no float64."""
+    if not isinstance(value, Tensor):
+        return value
+    return value.detach().to(torch.float32 if value.device.type == "mps" else torch.float64)

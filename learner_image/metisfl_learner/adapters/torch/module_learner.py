@@ -1,0 +1,123 @@
+"""What the learners for PyTorch and Lightning share: a module's tensors, and its data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+
+from metisfl_learner.adapters.common import seed_generators
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.adapters.torch import weights as state
+from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, class_names, labels_of
+from metisfl_learner.adapters.torch.gradients import Correction, GradientTerm, ProximalTerm
+from metisfl_learner.adapters.torch.personal import PersonalTensors
+from metisfl_learner.adapters.torch.sending import Send, roles
+from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
+
+
+class ModuleLearner(Learner):
+    """A learner around a torch module, without loops for training and evaluation. See TorchLearner for arguments."""
+
+    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        model: nn.Module,
+        train: Examples | None,
+        test: Examples | None,
+        collate: Collate | None,
+        send: Send,
+    ) -> None:
+        super().__init__(context)
+        torch.set_num_threads(context.threads)
+        self.model = model
+        self._train = batches_of("train", train, collate)
+        self._test = batches_of("test", test, collate)
+        self._training_batch_size: int | None = None
+        self.train_examples = self._train.examples
+        self.test_examples = self._test.examples
+        if self.train_examples == 0 and not context.evaluator:
+            raise ValueError("there are no training examples")
+        self._roles = roles(model, send)
+        self.ties = self._roles.ties
+        self.not_trainable = [name for name in state.not_trainable(model) if name in self._roles.sent]
+        self._personal = self._personal_tensors()
+        self._loader_position = KeptArrays(context, "loader-position")
+        self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
+
+    def initial_weights(self) -> Weights:
+        return self._weights()
+
+    def train_labels(self) -> Array | None:
+        return labels_of(self._train.dataset)
+
+    def frozen_weights(self) -> Weights:
+        return state.views_of(self.model, self._roles.frozen)
+
+    def load_frozen_weights(self, weights: Weights) -> None:
+        state.load(self.model, weights)
+
+    def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
+        self._training_batch_size = self._train.size(task)
+        return self.evaluate(weights)
+
+    @contextmanager
+    def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:
+        """Load the weights and provide the task's batches. The learner's own state is kept if the task completes."""
+        torch.manual_seed(seed_generators(self.context, task))
+        self._load(weights)
+        self._training_batch_size = self._train.size(task)
+        if task.steps and isinstance(self._train, LoaderBatches):
+            # The position is stored because learners miss rounds, and some protocols vary the number of steps.
+            (done,) = self._loader_position.load([np.array((task.round - 1) * task.steps)])
+            yield self._train.for_training(task, int(done))
+            self._loader_position.save([done + task.steps])
+        else:
+            yield self._train.for_training(task, 0)
+        if self._personal is not None:
+            self._personal.keep()
+
+    @contextmanager
+    def _during_evaluation(self, weights: Weights) -> Iterator[None]:
+        """Load the weights. All evaluations draw the same random numbers, for example to mask tokens."""
+        self._load(weights)
+        with torch.random.fork_rng(devices=[]):
+            torch.default_generator.manual_seed(self.context.partition.index)
+            yield
+
+    def _declare_names(self, kind: str, names: list[str]) -> None:
+        """Add to `input_names`, unless they have this kind. Sites with personal layers may differ on purpose."""
+        if names and self._personal is None:
+            self.input_names = {kind: names, **self.input_names}
+
+    def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> Iterator[GradientTerm]:
+        """What the task adds to the gradients of these parameters. Personal ones have no global value to stay near."""
+        chosen = {id(parameter) for parameter in parameters}
+        sent = {name: p for name, p in self.model.named_parameters() if id(p) in chosen and name in self._roles.sent}
+        if task.proximal_mu:
+            yield ProximalTerm(sent.values(), task.proximal_mu)
+        if task.correction is not None:
+            yield Correction(self.model, {name: task.correction[name] for name in sent if name in task.correction})
+
+    def _weights(self) -> Weights:
+        return state.weights_of(self.model, self._roles.sent)
+
+    def _load(self, weights: Weights) -> None:
+        state.load(self.model, weights)
+        if self._personal is not None:
+            self._personal.restore()
+
+    def _personal_tensors(self) -> PersonalTensors | None:
+        names = self._roles.personal
+        if names and self.context.evaluator:
+            raise ValueError(
+                f"'{names[0]}' is trained and not sent, so an evaluator has no values for it: send it, or use no "
+                "evaluators"
+            )
+        return PersonalTensors(self.context, self.model, names) if names else None

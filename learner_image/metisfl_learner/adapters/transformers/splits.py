@@ -1,0 +1,67 @@
+"""Chooses the training examples and the held-out examples of a data set."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+from torch.utils.data import DataLoader, IterableDataset, Subset
+
+from metisfl_learner.adapters.torch.calls import TARGETS
+from metisfl_learner.adapters.torch.labels import IGNORED
+from metisfl_learner.pending_warnings import Warn
+
+HELD_OUT = 10
+"""Of a data set without a labelled test split, every tenth example is held out."""
+
+_TEST_SPLITS = ("test", "validation")
+_LABELS = (*TARGETS, "start_positions")
+_WITHHELD = -1
+"""The label in the test splits of benchmarks such as GLUE."""
+
+
+def train_and_test(dataset: Any, warn: Warn) -> tuple[Any, Any]:
+    """Raises ValueError for a dictionary without the necessary splits."""
+    if not isinstance(dataset, Mapping):
+        return _hold_out(dataset)
+    candidates = [name for name in _TEST_SPLITS if name in dataset]
+    if "train" not in dataset or not candidates:
+        raise ValueError(f"the data set has the parts {', '.join(dataset)}; it must have train and test")
+    train = dataset["train"]
+    # If the training examples have no labels either, the collator makes them.
+    labelled = (name for name in candidates if not _is_unlabelled(dataset[name]) or _is_unlabelled(train))
+    if name := next(labelled, None):
+        return train, dataset[name]
+    warn(
+        "UnlabelledTestSplit",
+        f"split '{candidates[0]}' has no labels, so every tenth training example is held out instead. To train on all "
+        "of them, add a split 'validation' with labels",
+    )
+    return _hold_out(train)
+
+
+def _hold_out(dataset: Any) -> tuple[Any, Any]:
+    indices = range(len(dataset))
+    return (
+        Subset(dataset, [index for index in indices if index % HELD_OUT]),
+        Subset(dataset, [index for index in indices if index % HELD_OUT == 0]),
+    )
+
+
+def _is_unlabelled(split: Any) -> bool:
+    """Whether a split has examples, and none has a label. Reads them up to the first label."""
+    if isinstance(split, DataLoader):
+        split = split.dataset
+    if isinstance(split, Mapping):
+        return not _has_label(split)
+    if isinstance(split, IterableDataset) or not hasattr(split, "__len__") or not len(split):
+        return False
+    if not isinstance(first := split[0], Mapping):
+        return False
+    return first.keys().isdisjoint(_LABELS) or not any(_has_label(split[index]) for index in range(len(split)))
+
+
+def _has_label(example: Mapping[str, Any]) -> bool:
+    labels = (example[name] for name in _LABELS if example.get(name) is not None)
+    return any(not np.isin(value, (_WITHHELD, IGNORED)).all() for value in labels)
