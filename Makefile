@@ -40,8 +40,8 @@ $(READY): pyproject.toml constraints.txt
 	@touch $(READY)
 
 $(ADAPTERS): $(READY) constraints-flower.txt Makefile
-	@echo "installing JAX, Keras, Transformers and Flower, a minute or two …"
-	$(BIN)/python -m pip install --quiet -c constraints.txt jax keras optax peft transformers
+	@echo "installing JAX, Keras, Lightning, Transformers and Flower, a minute or two …"
+	$(BIN)/python -m pip install --quiet -c constraints.txt jax keras lightning optax peft transformers
 	$(PYTHON) -m venv $(FLOWER)
 	$(FLOWER)/bin/python -m pip install --quiet -c constraints-flower.txt -e '.[local,flower,sklearn]' hypothesis pytest pytest-asyncio pytest-timeout
 	@touch $(ADAPTERS)
@@ -89,8 +89,9 @@ unit: $(READY) ## Unit tests only
 	$(BIN)/python -m pytest -m "not slow" tests/unit
 
 # Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
-adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Transformers and Flower
+adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers.py tests/frameworks/test_fine_tuning.py \
+		tests/frameworks/test_lightning.py $(patsubst %,tests/conformance/test_%.py,torch lightning transformers) \
 		tests/conformance/test_numpy.py
 	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py

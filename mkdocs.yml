@@ -21,6 +21,7 @@ nav:
       - Learners: learners.md
       - Keras, JAX, scikit-learn and Flower: frameworks.md
       - Local training: training.md
+      - PyTorch Lightning: lightning.md
       - Fine-tuning: fine-tuning.md
       - Python and notebooks: python.md
       - Protocols: protocols.md

@@ -1,0 +1,84 @@
+"""Data from Lightning's hooks, and a task's batches in the form that a Trainer takes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from torch.utils.data import DataLoader
+
+from metisfl_learner.adapters.torch.batches import Batches, LoaderBatches
+
+
+def set_up_once(source: Any, stage: str) -> None:
+    """Run the hooks with which a module or a data module prepares itself, and disable them.
+
+    Each task has a new Trainer, which would otherwise load and split the data again, or replace trained layers.
+    """
+    source.prepare_data()
+    source.setup(stage)
+    if overrides(source, "configure_model"):
+        source.configure_model()
+    for hook in ("prepare_data", "setup", "configure_model", "teardown"):
+        if overrides(source, hook):
+            setattr(source, hook, _do_nothing)
+
+
+def _do_nothing(stage: str | None = None) -> None:
+    pass
+
+
+def overrides(source: Any, hook: str) -> bool:
+    """Whether a module or a data module has its own implementation of one of Lightning's hooks."""
+    defined_in = getattr(getattr(source, hook, None), "__module__", None)
+    return defined_in is not None and not defined_in.startswith(("lightning.pytorch.core.", "pytorch_lightning.core."))
+
+
+def examples_of(given: Any, source: Any, hook: str) -> Any:
+    """The given data, or else those of a hook such as train_dataloader(). Raises TypeError for several DataLoaders."""
+    data = getattr(source, hook)() if given is None and overrides(source, hook) else given
+    parts = data.values() if isinstance(data, Mapping) else data if isinstance(data, list | tuple) else ()
+    if hasattr(data, "flattened") or any(isinstance(part, DataLoader) for part in parts):
+        raise TypeError(f"LightningLearner needs one DataLoader as its {hook}, not a {type(data).__name__} of them")
+    return data
+
+
+@dataclass(frozen=True)
+class Epochs:
+    """Stands for a DataLoader: each iteration has the next `length` of a task's batches."""
+
+    batches: Iterator[Any]
+    length: int
+    dataset: Any
+    batch_size: int
+
+    def __len__(self) -> int:
+        return self.length
+
+    def __iter__(self) -> Iterator[Any]:
+        return islice(self.batches, self.length)
+
+
+def held_out(examples: Batches, batch_size: int) -> Iterable[Any] | None:
+    """The user's own DataLoader, or else batches of this size; None without examples."""
+    if not examples.examples:
+        return None
+    if isinstance(examples, LoaderBatches):
+        return examples.for_evaluation(lambda: batch_size)
+    return _Passes(examples, batch_size)
+
+
+@dataclass(frozen=True)
+class _Passes:
+    """Stands for a DataLoader: each iteration has all held-out examples."""
+
+    examples: Batches
+    batch_size: int
+
+    def __len__(self) -> int:
+        return -(-self.examples.examples // self.batch_size)
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.examples.for_evaluation(lambda: self.batch_size))

@@ -1,0 +1,95 @@
+"""The hooks that make `Trainer.fit` perform one task."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from torch import nn
+from torch.optim.lr_scheduler import ReduceLROnPlateau
+
+from metisfl_learner.adapters.lightning.progress import KeptProgress
+from metisfl_learner.adapters.torch.batches import batch_size
+from metisfl_learner.adapters.torch.gradients import GradientTerm
+from metisfl_learner.adapters.torch.means import Mean, Means
+from metisfl_learner.learner import TrainingTask
+
+
+class Fitting:
+    """Continues the last task's progress, adds `terms` to the gradients, and stops after the task's epochs.
+
+    A task with steps is one epoch.
+    """
+
+    def __init__(
+        self,
+        task: TrainingTask,
+        progress: KeptProgress,
+        terms: Callable[[Iterable[nn.Parameter], TrainingTask], Iterable[GradientTerm]],
+    ) -> None:
+        self._task = task
+        self._progress = progress
+        self._create_terms = terms
+        self._terms: dict[Any, list[GradientTerm]] = {}
+        self._epochs_left = 1 if task.steps else task.epochs
+        self._last_step = 0
+        self.steps = 0
+        """Batches after which at least one optimiser took a step."""
+        self.means = Means()
+
+    def hooks(self) -> dict[str, Callable[..., None]]:
+        return {
+            "on_fit_start": self._start,
+            "on_before_optimizer_step": self._change_gradients,
+            "on_train_batch_end": self._count_batch,
+            "on_train_epoch_end": self._count_epoch,
+        }
+
+    def _start(self, trainer: Any, module: Any) -> None:
+        self._progress.restore(trainer)
+        self._last_step = trainer.global_step
+        for name, done in (("max_epochs", trainer.current_epoch), ("max_steps", trainer.global_step)):
+            if 0 <= (limit := getattr(trainer.fit_loop, name)) <= done:
+                raise ValueError(
+                    f"{name}={limit} was reached before round {self._task.round}; it must cover all rounds"
+                )
+        for optimizer in trainer.optimizers:
+            parameters = [p for group in optimizer.param_groups for p in group["params"] if p.requires_grad]
+            self._terms[optimizer] = list(self._create_terms(parameters, self._task))
+        if not _needs_validation(trainer):
+            trainer.limit_val_batches = 0
+
+    def _change_gradients(self, trainer: Any, module: Any, optimizer: Any) -> None:
+        if self._task.correction is not None:
+            _require_rate(optimizer, self._task.learning_rate)
+        for term in self._terms[optimizer]:
+            term.add_to_gradients()
+
+    def _count_batch(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
+        self.steps += trainer.global_step > self._last_step
+        self._last_step = trainer.global_step
+        if isinstance(outputs, Mapping) and outputs.get("loss") is not None:
+            loss = outputs["loss"] * trainer.accumulate_grad_batches  # Lightning has divided it
+            self.means.add({"train_loss": Mean(loss, batch_size(batch) or 1)})
+
+    def _count_epoch(self, trainer: Any, module: Any) -> None:
+        self._epochs_left -= 1
+        if not self._epochs_left:
+            trainer.should_stop = True
+
+
+def _needs_validation(trainer: Any) -> bool:
+    """Whether training depends on metrics of the local model. The federation only evaluates the global one."""
+    configs = trainer.lr_scheduler_configs
+    on_plateau = any(config.reduce_on_plateau or isinstance(config.scheduler, ReduceLROnPlateau) for config in configs)
+    return on_plateau or any(getattr(callback, "monitor", None) for callback in trainer.callbacks)
+
+
+def _require_rate(optimizer: Any, rate: float) -> None:
+    for group in optimizer.param_groups:
+        if not math.isclose(group["lr"], rate, rel_tol=1e-6):
+            raise ValueError(
+                f"control variates are computed with training.learningRate, {rate:g}, but the module's optimiser has "
+                f"{float(group['lr']):g}: use the same constant rate in configure_optimizers()"
+            )

@@ -1,0 +1,142 @@
+"""A learner around a LightningModule."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+import torch
+
+from metisfl_learner.adapters.common import metric_names
+from metisfl_learner.adapters.lightning.data import Epochs, examples_of, held_out, overrides, set_up_once
+from metisfl_learner.adapters.lightning.fitting import Fitting
+from metisfl_learner.adapters.lightning.progress import KeptProgress
+from metisfl_learner.adapters.lightning.trainers import Trainers
+from metisfl_learner.adapters.torch.batch_norm import normalises_batches
+from metisfl_learner.adapters.torch.batches import Collate, DatasetBatches, Examples
+from metisfl_learner.adapters.torch.devices import move_to_device
+from metisfl_learner.adapters.torch.module_learner import ModuleLearner
+from metisfl_learner.adapters.torch.sending import Send
+from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+
+_BATCH_WITHOUT_TRAINING = 8
+"""The batch size for held-out data without a DataLoader, until a training task has set one."""
+
+
+class _CheckComplete(BaseException):
+    """Ends `Trainer.fit` before its first batch."""
+
+
+class LightningLearner(ModuleLearner):
+    """Runs a LightningModule's training_step(), validation_step(), optimisers and hooks with Lightning's Trainer.
+
+    The rounds are one training: `current_epoch`, `global_step` and schedulers continue. Learning rates are those of
+    configure_optimizers(). The metrics are what validation logs, without a prefix "val_" or "val/".
+
+    - `model`: a LightningModule of lightning.pytorch or pytorch_lightning.
+    - `train`, `test`, `collate`, `send`: as in TorchLearner. By default, the data are train_dataloader() and
+      val_dataloader() of `datamodule`, or else of the model.
+    - `keep_optimizer`: each task's optimisers begin with the state of the last ones, such as Adam's moments.
+    - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
+      max_steps are totals of all rounds.
+
+    Raises TypeError for other modules and unusable data, and ValueError for options that a learner cannot use.
+    """
+
+    framework = "lightning"
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        model: torch.nn.Module,
+        train: Examples | None = None,
+        test: Examples | None = None,
+        *,
+        datamodule: Any = None,
+        keep_optimizer: bool = True,
+        collate: Collate | None = None,
+        send: Send = "all",
+        **trainer_options: Any,
+    ) -> None:
+        if hasattr(train, "train_dataloader"):  # Trainer.fit takes a data module in this position too
+            train, datamodule = None, train
+        self._trainers = Trainers(model, datamodule, trainer_options)
+        self._device = move_to_device(context, model)
+        sources = [model] if datamodule is None else [datamodule, model]
+        with self._trainers.new(self._device) as trainer:
+            for source in sources:
+                set_up_once(source, "validate" if context.evaluator else "fit")
+            # A precision such as "bf16-true" changes the dtypes, which must be final before the model is described.
+            trainer.precision_plugin.convert_module(model)
+            self._batches_a_step: int = trainer.accumulate_grad_batches
+        if not context.evaluator:
+            train = examples_of(train, sources[0], "train_dataloader")
+        if overrides(model, "validation_step"):
+            test = examples_of(test, sources[0], "val_dataloader")
+        elif test is not None:
+            raise TypeError(f"{type(model).__name__} has no validation_step() for the held-out examples: define it")
+        super().__init__(context, model, train, test, collate, send)
+        self._progress = KeptProgress(context, keep_optimizer)
+        context.logger.info("learning rates come from configure_optimizers(), not from training.learningRate")
+
+    def check_one_batch(self) -> None:
+        """Checks the Trainer's configuration and the optimisers. A step could change the module irreversibly."""
+        if self.context.evaluator:
+            return
+
+        def check(trainer: Any, module: Any) -> None:
+            self._progress.state_of(trainer)
+            raise _CheckComplete
+
+        task = TrainingTask(round=1, epochs=1, batch_size=1, learning_rate=0.0, seed=0)
+        with suppress(_CheckComplete), self._trainers.new(self._device, on_fit_start=check) as trainer:
+            trainer.fit(self.model, self._epochs(iter(()), task), self._held_out())
+
+    def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        if task.steps:
+            task = replace(task, steps=task.steps * self._batches_a_step)
+        fitting = Fitting(task, self._progress, self._terms)
+        with (
+            self._during_training(weights, task) as batches,
+            self._trainers.new(self._device, **fitting.hooks()) as trainer,
+        ):
+            trainer.fit(self.model, self._epochs(batches, task), self._held_out())
+            self._progress.keep(trainer)
+            trainer.optimizers = []  # a Trainer has reference cycles, so their state would be freed late
+        return TrainingResult(
+            self._weights(),
+            self.train_examples,
+            # Lightning does not count the steps of optimisers that the module uses without its wrapper.
+            batches=fitting.steps or task.steps or task.epochs * self._train.an_epoch(task),
+            metrics=fitting.means.result(),
+            epochs=self._train.passes(task),
+        )
+
+    def evaluate(self, weights: Weights) -> Evaluation:
+        with self._during_evaluation(weights), self._trainers.new(self._device) as trainer:
+            self._progress.restore_counters(trainer)
+            (logged,) = trainer.validate(self.model, self._held_out(), verbose=False)
+        if not logged:
+            self.context.warn("NoMetricsLogged", "validation_step() logs no metrics: call self.log('val_loss', loss)")
+        return Evaluation(self.test_examples, _without_prefix(metric_names(logged)))
+
+    def _epochs(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:
+        an_epoch, size = self._train.an_epoch(task), self._train.size(task)
+        length = task.steps or an_epoch
+        ends_with_one_example = isinstance(self._train, DatasetBatches) and self.train_examples % size == 1
+        if ends_with_one_example and normalises_batches(self.model):
+            batches = (batch for number, batch in enumerate(batches, start=1) if number % an_epoch)
+            length -= length // an_epoch
+        return Epochs(batches, length, self._train.dataset, size)
+
+    def _held_out(self) -> Any:
+        return held_out(self._test, self._training_batch_size or _BATCH_WITHOUT_TRAINING)
+
+
+def _without_prefix(metrics: Mapping[str, float]) -> dict[str, float]:
+    """Renames "val_loss" to "loss", as with the other adapters, unless that name is taken."""
+    short = {name: re.sub(r"^val_(?=[A-Za-z])", "", name) for name in metrics}
+    return {name if short[name] in metrics else short[name]: value for name, value in metrics.items()}

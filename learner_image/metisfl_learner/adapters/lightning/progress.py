@@ -1,0 +1,105 @@
+"""What a Trainer continues with in the next task: counters, optimisers, schedulers and the loss scale.
+
+Lightning's checkpoints have the same, but also the model, and they are loaded with pickle.
+"""
+
+from __future__ import annotations
+
+import io
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+import torch
+
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.adapters.torch.batches import tensors_in
+from metisfl_learner.checkpoints import Checkpoints
+from metisfl_learner.learner import Array, LearnerContext
+
+
+class KeptProgress:
+    """In the learner's state directory, or in memory without one."""
+
+    def __init__(self, context: LearnerContext, keep_optimizer: bool) -> None:
+        self._store = Checkpoints(context, "trainer-state")
+        self._counters = KeptArrays(context, "trainer-counters")
+        self._warn = context.warn
+        self._keep_optimizer = keep_optimizer
+
+    def restore_counters(self, trainer: Any) -> None:
+        """Set `current_epoch`, `global_step` and the step of loggers, for which a Trainer has no setters."""
+        epoch, step, logged_step = self._counters.load([_counters(trainer)])[0].tolist()
+        epochs, loop = trainer.fit_loop.epoch_progress.current, trainer.fit_loop.epoch_loop
+        epochs.ready = epochs.started = epochs.processed = epochs.completed = epoch
+        loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
+        loop.manual_optimization.optim_step_progress.total.completed = step
+        loop._batches_that_stepped = logged_step
+
+    def restore(self, trainer: Any) -> None:
+        """Continue where the last task ended. The Trainer must have created its optimisers."""
+        self.restore_counters(trainer)
+        stored = self._store.load(None)
+        if stored is None:
+            return
+        saved = torch.load(io.BytesIO(stored.tobytes()), map_location="cpu", weights_only=True)
+        if saved["kinds"] != _kinds(trainer):
+            self._warn("OptimizerChanged", "the optimisers, schedulers or precision have changed, and start anew")
+            return
+        for part, state in zip(_stateful(trainer), saved["states"], strict=True):
+            part.load_state_dict(state)
+
+    def keep(self, trainer: Any) -> None:
+        """Keep the progress, unless training diverged: its NaN would spoil all later tasks."""
+        state = self.state_of(trainer)
+        if all(tensor.isfinite().all() for tensor in tensors_in(state["states"][: len(trainer.optimizers)])):
+            file = io.BytesIO()
+            torch.save(state, file)
+            self._store.save(np.frombuffer(file.getbuffer(), np.uint8))
+            self._counters.save([_counters(trainer)])
+
+    def state_of(self, trainer: Any) -> dict[str, Any]:
+        """Raises TypeError for a state that cannot be stored."""
+        states = [_plain(part.state_dict(), type(part).__name__) for part in _stateful(trainer)]
+        if not self._keep_optimizer:
+            for state in states[: len(trainer.optimizers)]:
+                state["state"] = {}
+        return {"kinds": _kinds(trainer), "states": states}
+
+
+def _counters(trainer: Any) -> Array:
+    return np.array([trainer.current_epoch, trainer.global_step, trainer.fit_loop.epoch_loop._batches_that_stepped])
+
+
+def _stateful(trainer: Any) -> list[Any]:
+    schedulers = [config.scheduler for config in trainer.lr_scheduler_configs]
+    return [*trainer.optimizers, *schedulers, trainer.precision_plugin]
+
+
+def _kinds(trainer: Any) -> list[Any]:
+    """What a stored state depends on. It must not replace, for example, a learning rate that the user has changed."""
+    groups = [group for optimizer in trainer.optimizers for group in optimizer.param_groups]
+    return [
+        [type(part).__name__ for part in _stateful(trainer)],
+        [float(value) for each in trainer.optimizers for value in each.defaults.values() if isinstance(value, float)],
+        [[list(parameter.shape) for parameter in group["params"]] for group in groups],
+        trainer.precision,
+    ]
+
+
+def _plain(value: Any, owner: str) -> Any:
+    """A state that torch.load reads without running code. Functions are left out: the new object has them already."""
+    if isinstance(value, np.generic | np.ndarray):
+        return value.tolist()
+    if isinstance(value, torch.Tensor | Counter | int | float | str | None):
+        return value
+    if isinstance(value, Mapping):
+        return {key: _plain(item, owner) for key, item in value.items() if not callable(item)}
+    if isinstance(value, list | tuple):
+        items = [_plain(item, owner) for item in value]
+        return items if isinstance(value, list) else tuple(items)
+    raise TypeError(
+        f"{owner}.state_dict() contains a {type(value).__name__}, which cannot be kept for the next round; it may "
+        "only contain tensors, numbers, strings, lists and dictionaries"
+    )

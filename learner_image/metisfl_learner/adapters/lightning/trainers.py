@@ -1,0 +1,158 @@
+"""Creates a Trainer for each task."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+import torch
+import torchmetrics
+
+_DEFAULTS = {
+    "logger": False,
+    "enable_checkpointing": False,
+    "enable_progress_bar": False,
+    "enable_model_summary": False,
+    "num_sanity_val_steps": 0,
+    "max_epochs": -1,
+    # Modules that keep tensors from one forward pass for the next could not train after an evaluation.
+    "inference_mode": False,
+}
+_REFUSED_OPTIONS = {
+    ("accelerator", "devices", "num_nodes", "strategy"): "a learner uses one device, which parameter device chooses",
+    ("min_epochs", "min_steps", "max_time", "limit_train_batches", "overfit_batches", "fast_dev_run"): (
+        "training.epochs or training.steps sets the length of a round"
+    ),
+    ("limit_val_batches",): "all held-out examples are evaluated",
+    ("reload_dataloaders_every_n_epochs",): "a learner loads its data once",
+}
+_REFUSED_CALLBACKS = {
+    "EarlyStopping": "use termination.plateau of the Federation",
+    "BaseFinetuning": "it would freeze the layers again in each round",
+    "StochasticWeightAveraging": "its average would not continue from round to round",
+    "WeightAveraging": "its average would not continue from round to round",
+}
+_LENGTHS = ("max_epochs", "max_steps", "estimated_stepping_batches")
+_IRRELEVANT_WARNINGS = (
+    ".*does not have many workers",
+    ".*available but not used",
+    "You defined a `validation_step` but have no `val_dataloader`",
+    r"`isinstance\(treespec, LeafSpec\)` is deprecated",
+)
+
+
+class Trainers:
+    """Raises TypeError unless `module` is a LightningModule, and ValueError for options that a learner cannot use."""
+
+    def __init__(self, module: Any, datamodule: Any, options: Mapping[str, Any]) -> None:
+        for names, reason in _REFUSED_OPTIONS.items():
+            if name := next((name for name in names if name in options), None):
+                raise ValueError(f"LightningLearner does not take the Trainer's option {name}: {reason}")
+        self._module = module
+        self._datamodule = datamodule
+        self._lightning = _package_of(module)
+        base = self._lightning.Trainer
+        self._class = type("Trainer", (base,), {name: _required_length(base, name) for name in _LENGTHS})
+        self._options: dict[str, Any] = _DEFAULTS | {
+            name: value for name, value in options.items() if value is not None
+        }
+        callbacks = self._options.pop("callbacks", [])
+        self._callbacks = list(callbacks) if isinstance(callbacks, list | tuple) else [callbacks]
+
+    @contextmanager
+    def new(self, device: torch.device, **hooks: Callable[..., None]) -> Iterator[Any]:
+        """A Trainer with a callback that has these hooks."""
+        callback = self._lightning.callbacks.LambdaCallback(setup=self._set_up, **hooks)
+        with _quiet(), _restored_on_error(self._module):
+            trainer = self._class(
+                accelerator=device.type,
+                devices=[device.index] if device.type == "cuda" and device.index is not None else 1,
+                callbacks=[*self._callbacks, callback],
+                **self._options,
+            )
+            self._module.trainer = trainer
+            if self._datamodule is not None:
+                trainer.datamodule, self._datamodule.trainer = self._datamodule, trainer
+            yield trainer
+
+    def _set_up(self, trainer: Any, module: Any, stage: str) -> None:
+        """Runs when the Trainer has its data and the callbacks of configure_callbacks()."""
+        _check_callbacks(trainer)
+        # A Trainer takes either batches or a data module, but hooks such as on_after_batch_transfer() must still run.
+        trainer._data_connector._datahook_selector.datamodule = self._datamodule
+
+
+def _required_length(base: type, name: str) -> property:
+    """A Trainer's property that raises when users' code asks for the length of the training, and none was given.
+
+    A learner does not know the number of rounds. Lightning would answer -1 or infinity, and a schedule that is computed
+    from these is wrong without an error. Lightning's own code expects these answers.
+    """
+    package = base.__module__.partition(".")[0]
+
+    def length(trainer: Any) -> Any:
+        unlimited = trainer.fit_loop.max_epochs == trainer.fit_loop.max_steps == -1
+        if unlimited and not sys._getframe(1).f_globals.get("__name__", "").startswith(f"{package}."):
+            option = "max_steps" if name == "max_steps" else "max_epochs"
+            raise ValueError(
+                f"trainer.{name} needs the length of the whole training: pass {option}=… to LightningLearner, with "
+                "the total of all rounds"
+            )
+        return getattr(base, name).fget(trainer)
+
+    return property(length)
+
+
+def _check_callbacks(trainer: Any) -> None:
+    for callback in trainer.callbacks:
+        for base in type(callback).__mro__:
+            if reason := _REFUSED_CALLBACKS.get(base.__name__):
+                raise ValueError(f"LightningLearner does not support the callback {type(callback).__name__}: {reason}")
+
+
+def _package_of(module: Any) -> Any:
+    """lightning.pytorch or pytorch_lightning. The Trainer of each refuses the modules of the other."""
+    for base in reversed(type(module).__mro__):
+        if base.__name__ == "LightningModule":
+            return importlib.import_module(base.__module__.partition(".core.")[0])
+    raise TypeError(f"{type(module).__name__} is not a LightningModule; use TorchLearner for other modules")
+
+
+@contextmanager
+def _quiet() -> Iterator[None]:
+    """Suppress the banner of each new Trainer, and advice about what the learner decides."""
+    # Both packages log through the logger of the one that was imported last.
+    loggers = [logging.getLogger(f"{name}.utilities.rank_zero") for name in ("lightning.pytorch", "pytorch_lightning")]
+    levels = {logger: logger.level for logger in loggers}
+    for logger in loggers:
+        logger.setLevel(logging.WARNING)
+    try:
+        with warnings.catch_warnings():
+            for message in _IRRELEVANT_WARNINGS:
+                warnings.filterwarnings("ignore", message)
+            yield
+    finally:
+        for logger, level in levels.items():
+            logger.setLevel(level)
+
+
+@contextmanager
+def _restored_on_error(module: Any) -> Iterator[None]:
+    """After an exception, undo what validation and toggle_optimizer() change temporarily, and reset torchmetrics."""
+    modes = [(layer, layer.training) for layer in module.modules()]
+    gradients = [(parameter, parameter.requires_grad) for parameter in module.parameters()]
+    try:
+        yield
+    except BaseException:
+        for layer, training in modes:
+            layer.training = training
+            if isinstance(layer, torchmetrics.Metric):
+                layer.reset()
+        for parameter, required in gradients:
+            parameter.requires_grad_(required)
+        raise

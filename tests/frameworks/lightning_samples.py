@@ -1,0 +1,15 @@
+"""Lightning's own training, as an oracle."""
+
+import warnings
+
+import lightning
+
+from tests.unit.learner.adapters.torch_samples import arrays
+
+
+def fit(module, *data, **options):
+    """The module's weights after one call of Trainer.fit."""
+    quiet = dict.fromkeys(("logger", "enable_checkpointing", "enable_progress_bar", "enable_model_summary"), False)
+    with warnings.catch_warnings(action="ignore"):
+        lightning.Trainer(accelerator="cpu", num_sanity_val_steps=0, **quiet, **options).fit(module, *data)
+    return arrays(module)

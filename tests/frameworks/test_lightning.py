@@ -1,0 +1,220 @@
+"""LightningLearner against Lightning's own Trainer."""
+
+import lightning
+import numpy as np
+import pytest
+import pytorch_lightning
+import torchmetrics
+from sklearn.metrics import f1_score
+from torch import nn
+from torch.nn.functional import cross_entropy
+from torch.optim import SGD, Adam, lr_scheduler
+from torch.utils.data import DataLoader, TensorDataset
+
+from metisfl_learner import TaskCancelled
+from metisfl_learner.adapters.lightning import LightningLearner
+from metisfl_learner.adapters.torch import TorchLearner
+from tests.conformance.rounds import context, federate
+from tests.frameworks.lightning_samples import fit
+from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
+
+DATA = (INPUTS, LABELS)
+LOADER = DataLoader(TensorDataset(*DATA), batch_size=5)
+
+
+class Steps:
+    def __init__(self):
+        super().__init__()
+        self.network = network()
+
+    def forward(self, x):
+        return self.network(x)
+
+    def training_step(self, batch, index):
+        return cross_entropy(self(batch[0]), batch[1])
+
+    def validation_step(self, batch, index):
+        self.log("val_loss", cross_entropy(self(batch[0]), batch[1]))
+
+    def configure_optimizers(self):
+        return SGD(self.parameters(), 0.1)
+
+
+class Plain(Steps, lightning.LightningModule):
+    pass
+
+
+class OtherPackage(Steps, pytorch_lightning.LightningModule):
+    pass
+
+
+class Annealed(Plain):
+    def training_step(self, batch, index):
+        factor = self.current_epoch / self.trainer.max_epochs + 1 / (1 + self.global_step + index)
+        return factor * super().training_step(batch, index)
+
+
+class OneCycle(Plain):
+    def configure_optimizers(self):
+        optimizer = Adam(self.parameters())
+        scheduler = lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=self.trainer.estimated_stepping_batches)
+        return [optimizer], [{"scheduler": scheduler, "interval": "step"}]
+
+
+class OnPlateau(Plain):
+    def configure_optimizers(self):
+        optimizer = Adam(self.parameters(), 0.05)
+        scheduler = lr_scheduler.ReduceLROnPlateau(optimizer, patience=2, threshold=0.5)
+        return {"optimizer": optimizer, "lr_scheduler": scheduler, "monitor": "val_loss"}
+
+
+class TwoOptimizers(Plain):
+    automatic_optimization = False
+
+    def training_step(self, batch, index):
+        for optimizer in self.optimizers():
+            self.toggle_optimizer(optimizer)
+            optimizer.zero_grad()
+            self.manual_backward(super().training_step(batch, index) / (1 + self.global_step))
+            optimizer.step()
+            self.untoggle_optimizer(optimizer)
+
+    def on_train_epoch_end(self):
+        self.lr_schedulers().step()
+
+    def configure_optimizers(self):
+        first, last = Adam(self.network[0].parameters(), 0.05), SGD(self.network[2].parameters(), 0.1, momentum=0.9)
+        return [first, last], [lr_scheduler.LambdaLR(first, lambda epoch: np.cos(epoch / 4))]
+
+
+class BuiltInSetup(Plain):
+    def setup(self, stage):
+        self.network = nn.Linear(4, 3)
+
+
+@pytest.mark.parametrize(
+    ("module", "options"),
+    [
+        (Annealed, {}),
+        (OneCycle, {"accumulate_grad_batches": 2}),
+        (OnPlateau, {}),
+        (TwoOptimizers, {}),
+        (BuiltInSetup, {"precision": "64-true"}),
+    ],
+)
+def test_rounds_with_restarts_equal_one_fit(module, options, tmp_path):
+    def create(context):
+        return LightningLearner(context, module(), LOADER, LOADER, max_epochs=6, **options)
+
+    run = federate(create, tmp_path, restarts=True)
+    assert_equal(run.final, fit(module(), LOADER, LOADER, max_epochs=6, **options))
+    assert [array.dtype for array in run.initial.values()] == [array.dtype for array in run.final.values()]
+
+
+def test_a_data_module_is_set_up_once_and_its_batch_hooks_run(tmp_path):
+    class Data(lightning.LightningDataModule):
+        setups = 0
+
+        def setup(self, stage):
+            self.setups += 1
+
+        def train_dataloader(self):
+            return LOADER
+
+        def val_dataloader(self):
+            return LOADER
+
+        def on_after_batch_transfer(self, batch, index):
+            return 2 * batch[0], batch[1]
+
+    data = Data()
+    run = federate(lambda context: LightningLearner(context, Plain(), datamodule=data), tmp_path)
+    assert_equal(run.final, fit(Plain(), Data(), max_epochs=6))
+    assert (data.setups, run.evaluation.examples) == (1, 23)
+
+
+@pytest.mark.parametrize("module", [Plain, OtherPackage])
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"steps": 7},
+        {"proximal_mu": 0.5},
+        {"correction": {"network.2.bias": np.float32([1, 0, -1])}},
+        {"batch_size": 11},
+    ],
+    ids=["steps", "FedProx", "SCAFFOLD", "last batch of one"],
+)
+def test_tasks_give_the_results_of_torch_learner(module, settings):
+    def train(kind):
+        model = module()
+        model.network.append(nn.BatchNorm1d(3))
+        return kind(context(), model, DATA, DATA).train(arrays(model), task(**settings))
+
+    found, expected = train(LightningLearner), train(TorchLearner)
+    assert_equal(found.weights, expected.weights)
+    assert (found.batches, found.epochs) == (expected.batches, expected.epochs)
+    assert found.metrics == pytest.approx(expected.metrics)
+
+
+def test_a_cancelled_task_does_not_affect_the_next_one():
+    cancelled = task()
+    cancel = lightning.pytorch.callbacks.LambdaCallback(on_train_epoch_end=lambda *_: cancelled.progress.cancel())
+    learner = LightningLearner(context(), TwoOptimizers(), LOADER, callbacks=cancel)
+    start = learner.initial_weights()
+    with pytest.raises(TaskCancelled):
+        learner.train(start, cancelled)
+    assert_equal(learner.train(start, task()).weights, fit(TwoOptimizers(), LOADER, max_epochs=2))
+
+
+def test_without_keep_optimizer_each_task_has_new_moments():
+    class WithAdam(Plain):
+        def configure_optimizers(self):
+            return Adam(self.parameters(), 0.1)
+
+    learner = LightningLearner(context(), WithAdam(), LOADER, keep_optimizer=False)
+    start = learner.initial_weights()
+    assert_equal(learner.train(start, task()).weights, learner.train(start, task(round=2)).weights)
+
+
+def test_torchmetrics_cover_all_held_out_examples_of_one_evaluation(tmp_path):
+    class WithF1(Plain):
+        def __init__(self):
+            super().__init__()
+            self.f1 = torchmetrics.F1Score("multiclass", num_classes=3, average="macro")
+
+        def validation_step(self, batch, index):
+            self.f1.update(self(batch[0]), batch[1])
+            self.log("val/f1", self.f1)
+
+    module = WithF1()
+    run = federate(lambda context: LightningLearner(context, module, DATA, DATA), tmp_path)
+    assert run.evaluation.metrics == {"f1": pytest.approx(f1_score(LABELS, module(INPUTS).argmax(1), average="macro"))}
+
+
+@pytest.mark.parametrize(
+    ("module", "options", "message"),
+    [
+        (network, {}, "Sequential is not a LightningModule"),
+        (OneCycle, {}, "trainer.estimated_stepping_batches needs .* pass max_epochs="),
+        (Annealed, {}, "trainer.max_epochs needs the length"),
+        (Plain, {"max_epochs": 2}, "max_epochs=2 was reached before round 2"),
+        (Plain, {"devices": 2}, "option devices: a learner uses one device"),
+        (Plain, {"callbacks": [lightning.pytorch.callbacks.EarlyStopping("val_loss")]}, "termination.plateau"),
+        (Plain, {"test": [LOADER, LOADER]}, "one DataLoader as its val_dataloader, not a list"),
+        (lightning.LightningModule, {}, "has no validation_step"),
+    ],
+)
+def test_what_cannot_work_is_refused(module, options, message, tmp_path):
+    with pytest.raises((TypeError, ValueError), match=message):
+        federate(lambda context: LightningLearner(context, module(), DATA, **{"test": DATA, **options}), tmp_path)
+
+
+def test_control_variates_need_the_tasks_learning_rate():
+    learner = LightningLearner(context(), Plain(), DATA)
+    with pytest.raises(ValueError, match=r"learningRate, 0.5, but the module's optimiser has 0.1"):
+        learner.train(learner.initial_weights(), task(learning_rate=0.5, correction={}))
+
+
+def test_torch_learner_warns_that_it_ignores_the_hooks():
+    learner = TorchLearner(context(), Plain(), DATA, DATA)
+    assert "LightningLearner" in learner.context.warnings.messages["LightningHooksIgnored"]
