@@ -185,7 +185,7 @@ class LearnerVariable(Variable):
     SHARE_METRICS = (
         "METISFL_SHARE_METRICS",
         "`false`: the controller uses this learner's metrics for the federation's means only, and neither stores nor "
-        "shows them; metrics of its training are not sent",
+        "shows them",
         "`true`",
     )
     IDENTITY = (

@@ -27,6 +27,9 @@ class PendingWarning:
     withdrawn: bool = False
 
 
+_MAX_WITH_MEMBERS = MAX_WARNINGS_PER_LEARNER - 8
+"""A group's warnings leave room for those of its aggregator."""
+
 _TOO_MANY = PendingWarning("TooManyWarnings", "there are further warnings; see the logs at this site", 0)
 
 
@@ -47,11 +50,18 @@ class PendingWarnings:
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
         before = self._latest.get((reason, member))
-        if before is None and len(self._latest) >= MAX_WARNINGS_PER_LEARNER - 1:
+        if before is None and not self._make_room(_MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1):
             self._latest[_TOO_MANY.reason, ""] = _TOO_MANY
         else:
             self._latest[reason, member] = PendingWarning(reason, message, self.round, member, rounds, withdrawn)
         return before is None or before.message != message
+
+    def _make_room(self, limit: int) -> bool:
+        """Whether there are fewer entries than the limit, without the withdrawals of earlier rounds."""
+        for warning in self.latest:
+            if warning.withdrawn and warning.round < self.round:
+                self._latest.pop((warning.reason, warning.member), None)
+        return len(self._latest) < limit
 
     @property
     def latest(self) -> list[PendingWarning]:

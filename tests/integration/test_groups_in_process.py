@@ -203,3 +203,19 @@ async def test_tied_tensors_fit_if_the_group_sends_them_once_and_the_root_twice(
     groups = [{"name": "site", "external": True, "maxLearners": 3}]
     metrics, _ = await complete(tmp_path, [tied], tied, learnerGroups=groups, selection={"minLearners": 2})
     assert metrics["w"] == 2
+
+
+async def test_the_warnings_of_a_group_reach_its_parent_without_unshared_text(tmp_path):
+    def diverge_in_round_1(self, task):
+        self.step = np.nan if task.round == 1 else 1
+
+    members = [Stepper, stepper(step=np.nan), stepper(before_training=diverge_in_round_1)]
+    async with running(tmp_path, members) as (root, _, tasks):
+        await asyncio.gather(*tasks)
+        warnings = (await root.get("/v1/federation")).json()["warnings"]
+    assert sorted((each["reason"], each["learner"], each["rounds"], each["lastRound"]) for each in warnings) == [
+        ("NeverContributed", "site-0/site-1", 2, 2),
+        ("TaskFailed", "site-0/site-1", 2, 2),
+        ("TaskFailed", "site-0/site-2", 1, 1),
+    ]
+    assert all(each["message"].startswith("see this site's log") for each in warnings)

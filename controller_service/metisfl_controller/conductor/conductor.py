@@ -277,7 +277,8 @@ class Conductor:
     # ---- what learners report
 
     def evaluated(self, learner: Learner, evaluation: pb.Evaluation) -> None:
-        self.metrics.undefined(learner.id, evaluation.undefined_metrics)
+        if not evaluation.only_for_means:
+            self.metrics.undefined(learner.id, evaluation.undefined_metrics)
         report = EvaluationReport(
             evaluation.examples,
             {metric.name: metric.value for metric in evaluation.metrics},

@@ -44,7 +44,7 @@ class Monitor:
             subject = f"{learner}/{warning.member}" if warning.member else learner
             if not warning.withdrawn:
                 message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
-                rounds = warning.rounds if warning.member or warning.rounds else None
+                rounds = warning.rounds if warning.member else None
                 self._warnings.add(warning.reason, message, learner=subject, round=warning.round, rounds=rounds)
             elif warning.member:
                 self._warnings.withdraw(warning.reason, subject)

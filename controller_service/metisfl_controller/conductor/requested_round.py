@@ -17,7 +17,7 @@ from metisfl.wire.training import TrainingSettings
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
+from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request
@@ -86,6 +86,7 @@ class RequestedRound:
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
             evaluation=_evaluation(metrics) if metrics else None,
+            warnings=list(committed.warnings) if self.ended else [],
             result=_result(self.record) if self.record else None,
         )
 
@@ -97,7 +98,7 @@ def _evaluation(means: Mapping[str, Mean]) -> EvaluationSummary:
 
 def _result(record: RoundRecord) -> TrainingSummary:
     reports = record.contributed.values()
-    means, examples = weighted_means(reports), sum(report.examples for report in reports)
+    means, examples = record.training_means, sum(report.examples for report in reports)
     return TrainingSummary(
         version=record.version,
         contributors=len(reports),

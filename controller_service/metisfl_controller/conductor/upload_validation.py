@@ -79,11 +79,7 @@ class UploadValidator:
         self.registry.learners[task.learner].delivers()
         found = upload.report
         self.metrics.undefined(task.learner, found.undefined_metrics)
-        metrics = {metric.name: metric.value for metric in found.metrics}
-        partial = {metric.name: metric.examples for metric in found.metrics if 0 < metric.examples < found.examples}
-        report = self.accepted[task] = TrainingReport(
-            found.examples, found.batches, found.seconds, metrics, metric_examples=partial
-        )
+        report = self.accepted[task] = _training_report(found)
         if task.kind is Kind.INITIALISE:
             self.handle(m.InitialModelVerified(task))
         else:
@@ -126,3 +122,15 @@ class UploadValidator:
             # If a stream is still receiving it, that stream notices, answers LATE and frees the slot.
             if upload.stream is None:
                 self.uploads.drop(upload)
+
+
+def _training_report(sent: pb.TrainingReport) -> TrainingReport:
+    metrics = [*sent.metrics, *sent.metrics_for_means]
+    return TrainingReport(
+        sent.examples,
+        sent.batches,
+        sent.seconds,
+        {metric.name: metric.value for metric in sent.metrics},
+        metrics_for_means={metric.name: metric.value for metric in sent.metrics_for_means},
+        metric_examples={metric.name: metric.examples for metric in metrics if 0 < metric.examples < sent.examples},
+    )

@@ -27,7 +27,7 @@ from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
+from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdate
@@ -131,7 +131,7 @@ def round_document(record: RoundRecord, committed: CommittedState) -> RoundDocum
             "aggregate": record.aggregate_seconds,
             "commit": record.commit_seconds,
         },
-        train_metrics={name: mean.value for name, mean in weighted_means(record.contributed.values()).items()},
+        train_metrics={name: mean.value for name, mean in record.training_means.items()},
         metrics=_values(committed.version_metrics, record.version),
         evaluator_metrics=_values(committed.evaluator_metrics, record.version),
         bytes_received=record.bytes_received,

@@ -63,15 +63,13 @@ class RoundHistory:
             return []
         contributed: dict[int, dict[str, TrainingReport]] = {}
         lost: dict[int, list[str]] = {}
-        for number, learner, standing, examples, batches, seconds, metrics, weights in self._database.execute(
-            "SELECT round, learner, standing, examples, batches, seconds, metrics, weights FROM participants "
-            "LEFT JOIN metric_examples USING (round, learner) WHERE round BETWEEN ? AND ? ORDER BY learner",
+        for number, learner, standing, examples, batches, seconds, metrics in self._database.execute(
+            "SELECT round, learner, standing, examples, batches, seconds, metrics FROM participants "
+            "WHERE round BETWEEN ? AND ? ORDER BY learner",
             (rows[0]["number"], rows[-1]["number"]),
         ):
             if standing == "contributed":
-                report = TrainingReport(
-                    examples, batches, seconds, json.loads(metrics), metric_examples=json.loads(weights or "{}")
-                )
+                report = TrainingReport(examples, batches, seconds, json.loads(metrics))
                 contributed.setdefault(number, {})[learner] = report
             else:
                 lost.setdefault(number, []).append(learner)
@@ -81,15 +79,25 @@ class RoundHistory:
             (rows[0]["version"], rows[-1]["version"]),
         ):
             tasks.setdefault(version, []).append(task)
+        means = self._training_means(rows[0]["number"], rows[-1]["number"])
         return [
             RoundRecord(
                 **dict(row),
                 contributed=contributed.get(row["number"], {}),
                 lost=tuple(lost.get(row["number"], ())),
                 tasks=tuple(tasks.get(row["version"], ())),
+                stored_means=means.get(row["number"]),
             )
             for row in rows
         ]
+
+    def _training_means(self, first: int, last: int) -> dict[int, dict[str, Mean]]:
+        means: dict[int, dict[str, Mean]] = {}
+        for number, name, value, examples in self._database.execute(
+            "SELECT round, name, value, examples FROM training_means WHERE round BETWEEN ? AND ?", (first, last)
+        ):
+            means.setdefault(number, {})[name] = Mean(value, examples)
+        return means
 
     def tasks_after(self, version: int) -> list[str]:
         """Ids of the tasks whose results are in versions after this one."""
@@ -124,14 +132,11 @@ class RoundHistory:
                 *((record.number, learner, "lost", 0, 0, 0.0, "{}") for learner in record.lost),
             ],
         )
-        self._database.executemany(
-            "INSERT OR REPLACE INTO metric_examples (round, learner, weights) VALUES (?, ?, ?)",
-            [
-                (record.number, learner, json.dumps(report.metric_examples))
-                for learner, report in record.contributed.items()
-                if report.metric_examples
-            ],
-        )
+        if any(report.metrics_for_means or report.metric_examples for report in record.contributed.values()):
+            self._database.executemany(
+                "INSERT OR REPLACE INTO training_means (round, name, value, examples) VALUES (?, ?, ?, ?)",
+                [(record.number, name, mean.value, mean.examples) for name, mean in record.training_means.items()],
+            )
         self._database.executemany(
             "INSERT INTO tasks (id, version) VALUES (?, ?)", [(task, record.version) for task in record.tasks]
         )

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from metisfl.archive.manifest import model_file
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import UnsentTensors
+from metisfl_controller.rounds.values.evaluation import Mean, weighted_means
 from metisfl_controller.rounds.values.training_report import TrainingReport
 
 
@@ -68,6 +69,17 @@ class RoundRecord:
     lost: tuple[str, ...] = ()
     tasks: tuple[str, ...] = ()
     """Ids of the tasks whose results are in the version."""
+    stored_means: Mapping[str, Mean] | None = None
+    """In a record from the history: the training means, if the stored reports are not enough to compute them."""
+
+    @property
+    def training_means(self) -> Mapping[str, Mean]:
+        """The example-weighted means of the contributors' training metrics."""
+        reports = self.contributed.values()
+        return self.stored_means or weighted_means(
+            replace(each, metrics={**each.metrics, **each.metrics_for_means}) if each.metrics_for_means else each
+            for each in reports
+        )
 
 
 @dataclass(frozen=True)

@@ -62,13 +62,15 @@ CREATE TABLE IF NOT EXISTS participants (
   PRIMARY KEY (round, learner)
 );
 
--- The weights of training metrics that cover only some of a participant's examples, as a JSON object.
-CREATE TABLE IF NOT EXISTS metric_examples (
-  round   INTEGER NOT NULL,
-  learner TEXT NOT NULL,
-  weights TEXT NOT NULL,
-  PRIMARY KEY (round, learner)
-) WITHOUT ROWID;
+-- The means of a round's training metrics, if they do not follow from `participants`: a learner's own metrics may not be
+-- stored, or cover only some of its examples.
+CREATE TABLE IF NOT EXISTS training_means (
+  round    INTEGER NOT NULL,
+  name     TEXT NOT NULL,
+  value    REAL NOT NULL,
+  examples INTEGER NOT NULL,
+  PRIMARY KEY (round, name)
+);
 
 -- Tasks whose results are in a version. With protocol Asynchronous, a learner can have several in one version.
 CREATE TABLE IF NOT EXISTS tasks (

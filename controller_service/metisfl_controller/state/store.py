@@ -161,7 +161,7 @@ class Store:
             for table in (
                 "tasks WHERE version",
                 "participants WHERE round",
-                "metric_examples WHERE round",
+                "training_means WHERE round",
                 "rounds WHERE version",
                 "evaluations WHERE version",
                 "learner_evaluations WHERE version",

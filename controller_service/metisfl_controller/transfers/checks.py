@@ -77,7 +77,7 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
             raise UploadError(f"the report says {count} {what}, at most {MAX_COUNT} are allowed")
     if not (math.isfinite(report.seconds) and math.isfinite(report.epochs)):
         raise UploadError(f"the report says {report.epochs} epochs in {report.seconds} s; give finite numbers")
-    check_metrics(report.metrics, report.undefined_metrics)
+    check_metrics([*report.metrics, *report.metrics_for_means], report.undefined_metrics)
 
 
 def check_evaluation(evaluation: pb.Evaluation) -> None:

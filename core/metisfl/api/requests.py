@@ -12,6 +12,8 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
+from metisfl.api.documents import WarningDocument
+
 
 class _Document(BaseModel):
     model_config = ConfigDict(alias_generator=to_camel, populate_by_name=True, extra="ignore", frozen=True)
@@ -79,6 +81,7 @@ class RequestedRoundDocument(_Document):
     participants: int = 0
     contributions: int = 0
     evaluation: EvaluationSummary | None = Field(default=None, description="Metrics of the given model, once known")
+    warnings: list[WarningDocument] = Field(default=[], description="The group's list, once the round has ended")
     result: TrainingSummary | None = None
 
 

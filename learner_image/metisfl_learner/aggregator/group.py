@@ -15,6 +15,7 @@ from metisfl.api.requests import RequestedRoundDocument, RoundRequest
 from metisfl.api.transport import ControllerApiError, Response, StatusError
 from metisfl.backoff import Backoff
 from metisfl_learner.aggregator.group_controller import as_file, read_model
+from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
 from metisfl_learner.user_code.checks import DivergedError
 
@@ -56,6 +57,7 @@ class Group:
                 empty_at = now
             # A new controller has already waited for late learners before it created version 0.
             elif is_complete(status) or status.incarnation == 1 or now - empty_at >= GATHER_SECONDS:
+                forward_warnings(status.warnings, self.context.warnings)
                 return status
             if now - logged_at > LOG_SECONDS:
                 logged_at = now
@@ -91,6 +93,8 @@ class Group:
         polls = itertools.count()
         while True:
             found, repeat_failed = self.call(poll, progress), False
+            if found.ended:
+                forward_warnings(found.warnings, self.context.warnings)
             if until_evaluated and found.evaluation is not None:
                 return found
             if found.message:

@@ -113,7 +113,8 @@ class TaskHandlers:
         running.log.info("trained %d batches of %d examples in %.2f s", report.batches, report.examples, report.seconds)
         _warn_of_undefined(running, "train()", report.undefined_metrics)
         if not self._share_metrics:
-            del report.metrics[:]
+            report.metrics_for_means.extend(report.metrics)
+            del report.metrics[:], report.undefined_metrics[:]
         # The id changes when another task continues this one, which may have happened since the result was made.
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
@@ -126,7 +127,10 @@ class TaskHandlers:
         )
         running.log.info("version %d: %s", running.task.model_version, _metrics(evaluation))
         _warn_of_undefined(running, "evaluate()", evaluation.undefined_metrics)
-        evaluation.only_for_means = not self._share_metrics
+        if not self._share_metrics:
+            evaluation.only_for_means = True
+            # No mean needs these.
+            del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         running.on_evaluation(evaluation)
 
     async def _download_model(self, running: RunningTask) -> ReceivedModel:

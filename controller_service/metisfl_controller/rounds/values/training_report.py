@@ -14,6 +14,8 @@ class TrainingReport:
     batches: int = 0
     seconds: float = 0.0
     metrics: Mapping[str, float] = field(default_factory=dict)
+    metrics_for_means: Mapping[str, float] = field(default_factory=dict, kw_only=True)
+    """Metrics that must neither be stored nor shown for this learner."""
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
     """As in `EvaluationReport`."""
 

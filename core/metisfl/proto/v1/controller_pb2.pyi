@@ -1214,6 +1214,7 @@ class TrainingReport(_message.Message):
     SECONDS_FIELD_NUMBER: _builtins.int
     METRICS_FIELD_NUMBER: _builtins.int
     UNDEFINED_METRICS_FIELD_NUMBER: _builtins.int
+    METRICS_FOR_MEANS_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
     batches: _builtins.int
     epochs: _builtins.float
@@ -1226,6 +1227,12 @@ class TrainingReport(_message.Message):
     def undefined_metrics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """As in Evaluation."""
 
+    @_builtins.property
+    def metrics_for_means(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]:
+        """Instead of `metrics`, if they must not be stored or shown for this learner. This is not a flag, because older
+        controllers would ignore that and store them.
+        """
+
     def __init__(
         self,
         *,
@@ -1235,10 +1242,11 @@ class TrainingReport(_message.Message):
         seconds: _builtins.float = ...,
         metrics: _abc.Iterable[_model_pb2.Metric] | None = ...,
         undefined_metrics: _abc.Iterable[_builtins.str] | None = ...,
+        metrics_for_means: _abc.Iterable[_model_pb2.Metric] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "examples", b"examples", "metrics", b"metrics", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

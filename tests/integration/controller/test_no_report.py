@@ -1,0 +1,25 @@
+"""A site that joins with --no-report."""
+
+from __future__ import annotations
+
+import asyncio
+
+import numpy as np
+import pytest
+
+from tests.integration.controller.test_warnings import MASKS, get
+from tests.integration.in_process import controller, federation, learn
+from tests.integration.test_groups_in_process import stepper
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
+async def test_its_metrics_count_in_the_means_and_are_neither_stored_nor_logged(tmp_path, caplog, spec):
+    sites = [stepper(auc=0.5), stepper(auc=0.8765, train_examples=30, test_examples=30), stepper(auc=np.nan)]
+    async with controller(tmp_path, federation(3, 1, **spec)) as addresses:
+        await asyncio.gather(
+            *(learn(addresses["grpc"], n, site, tmp_path, share_metrics=n == 0) for n, site in enumerate(sites))
+        )
+        (record,) = (await get(addresses, "/v1/rounds")).json()
+    assert record["trainMetrics"]["auc"] == record["metrics"][0]["value"] == pytest.approx((0.5 + 3 * 0.8765) / 4)
+    assert b"0.8765" not in (tmp_path / "state" / "history.sqlite").read_bytes()
+    assert not [line for line in caplog.records if line.name == "controller" and "auc" in line.getMessage()]
