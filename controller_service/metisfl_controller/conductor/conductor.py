@@ -406,6 +406,7 @@ class Conductor:
         self.delivery.notify()
 
     async def _record_metrics(self, known: m.RecordMetrics) -> None:
+        self.monitor.evaluated(known, self.machine.plan.target)
         for name, mean in known.means.items():
             self.metrics.model_metric(name, mean.value, known.source)
         for learner, report in known.reports.items():
@@ -422,7 +423,7 @@ class Conductor:
         if not command.complete and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
         outcome = Outcome(state, command.reason, message, self.clock(), published)
-        self.monitor.before_end(command)
+        self.monitor.before_end()
         self.delivering = True
         await self.committed.record_outcome(outcome)
         await self.delivery.finish()

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Registry
@@ -78,13 +78,17 @@ class Monitor:
             if history is not None and (history.rounds >= MISSED_ROUNDS or self._is_group):
                 self._check_contribution(learner)
 
-    def before_end(self, end: m.End) -> None:
-        if end.reason is RunReason.TARGET_METRIC_REACHED and end.published == 0:
+    def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
+        if known.version > 0 or not known.conclusive or target is None or target.source is not known.source:
+            return
+        if target.metric in known.means and target.met_by(known.means[target.metric].value):
             self._warnings.add(
                 WarningReason.TARGET_REACHED_UNTRAINED,
-                "the initial model has already met the target, so the result was not trained; check "
-                "termination.targetMetric and the learners' held-out data",
+                f"version 0 has reached {target} before any training; check termination.targetMetric and the "
+                "held-out data",
             )
+
+    def before_end(self) -> None:
         if self._committed.contributions:
             # The entry for unlisted learners is added again if there still are any.
             self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")

@@ -19,7 +19,7 @@ class WarningReason(StrEnum):
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, learners received exactly the same model as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
-    """Version 0 met termination.targetMetric, so the published model was not trained."""
+    """Version 0 met termination.targetMetric before any training."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

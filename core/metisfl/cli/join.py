@@ -182,6 +182,7 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
 
     from metisfl.cli.extras import require
     from metisfl.display.choice import display_for
+    from metisfl.display.warnings import warning_lines
     from metisfl.host.extras import LOCAL
     from metisfl.local.folder.run_folder import RunFolderError
     from metisfl.local.site_group import SiteGroup, TermsError, run_site_group
@@ -197,6 +198,8 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     except (SpecError, RunFolderError, OSError) as error:
         raise click.ClickException(str(error)) from error
     click.echo(outcome.message, err=True)
+    for line in warning_lines(outcome.warnings):
+        click.echo(f"warning: {line}", err=True)
     if variables.get(LearnerVariable.PARK_AFTER_STOP) == "true":
         signal.pause()
     return outcome.exit_code

@@ -97,8 +97,11 @@ async def test_a_model_that_does_not_change_is_reported(tmp_path, spec):
     assert list(map(identity, await run(tmp_path, sites(steps=(0, 0, 0)), **spec))) == [("ModelUnchanged", "", 2)]
 
 
-async def test_a_target_that_version_0_meets_is_reported(tmp_path):
-    warnings = await run(tmp_path, sites(), termination={"targetMetric": {"name": "last", "atLeast": "1"}})
+@pytest.mark.parametrize("patience", [1, 2])
+async def test_a_target_that_version_0_meets_is_reported(tmp_path, patience):
+    warnings = await run(
+        tmp_path, sites(), termination={"targetMetric": {"name": "last", "atLeast": "1", "patience": patience}}
+    )
     assert list(map(identity, warnings)) == [("TargetReachedUntrained", "", 0)]
 
 

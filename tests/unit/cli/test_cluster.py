@@ -14,7 +14,7 @@ import pytest
 import yaml
 from click.testing import Result
 
-from metisfl.api import FederationDocument, FederationState, LearnerDocument, MetricValue
+from metisfl.api import FederationDocument, FederationState, LearnerDocument, MetricValue, WarningDocument
 from metisfl.api.rounds import PAGE
 from metisfl.cluster.access import ClusterError, connect
 from metisfl.cluster.diagnosis import ADVICE, Findings, diagnosis
@@ -221,6 +221,7 @@ def test_every_reason_of_the_operator_that_means_trouble_has_advice() -> None:
     harmless = {*_EXPECTED, Reason.STARTING, Reason.IN_PROGRESS, Reason.NOT_FAILED, Reason.NOT_SUSPENDED}
     harmless |= {Reason.SCALED_DOWN, Reason.DELIVERED, Reason.DELIVERING, Reason.NOTHING_TO_DELIVER, Reason.COMPLETED}
     harmless |= {Reason.FAILED, Reason.WAITING_FOR_CONTROLLER, Reason.MUTUAL_TLS}
+    harmless |= {Reason.WARNINGS_REPORTED}  # `describe` shows the warnings themselves
     assert {reason for reason in Reason if reason not in harmless} - set(ADVICE) == set()
 
 
@@ -412,6 +413,19 @@ def test_watch_prints_lines_where_there_is_no_terminal(server: ApiServer, metisf
     result = metisfl("watch", "digits")
     assert result.exit_code == 1
     assert result.output.splitlines()[-2:] == ["training", "Failed: QuorumNotReached: b-0 was missing"]
+
+
+def test_watch_prints_new_warnings_and_the_final_list(server: ApiServer, metisfl: Metisfl) -> None:
+    warning = WarningDocument(reason="RowsDropped", learner="a-0", message="[bold]text")
+    line = "RowsDropped (a-0): [bold]text"
+    complete, warned = ("Complete", "True", "Stopped", "done"), ("Warnings", "True", "WarningsReported", line)
+    server.answers = {
+        OBJECT: answer(federation(SERVING, complete, warned)),
+        f"{PROXY}/federation": answer(document(warnings=[warning]).model_dump(mode="json", by_alias=True)),
+        f"{PROXY}/rounds?after=0&limit={PAGE}": answer([]),
+    }
+    lines = metisfl("watch", "digits").output.splitlines()
+    assert lines[-3:] == [f"warning: {line}", "Complete: Stopped: done", f"warning: {line}"]
 
 
 # ---- bundle
