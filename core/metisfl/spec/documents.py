@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -14,18 +13,11 @@ import yaml
 from metisfl.host.files import TextError, read_text
 from metisfl.spec.problems import SpecError, path_text, shown
 from metisfl.spec.typed import TypedMapping
+from metisfl.spec.yaml_limits import MAX_DEPTH, MAX_FILE_BYTES, TOO_DEEP, check_limits, line_of
 from metisfl.spec.yaml_types import STANDARD_TAG, Dumper, Loader
-
-# etcd stores objects of at most 1.5 MiB, so a file that can be applied is not much larger.
-MAX_FILE_BYTES = 4 * 1024 * 1024
-# With aliases, a few lines can stand for billions of values.
-MAX_VALUES = 200_000
-MAX_DEPTH = 100
-MAX_DOCUMENTS = 1000
 
 # Special spaces where YAML requires an ordinary one: before the text of a line, or after a colon or dash.
 _SPECIAL_SPACE = re.compile(r"(^|[:-]) *[\u00a0\u2000-\u200b\u202f\u3000]", re.MULTILINE)
-_TOO_DEEP = f"nested more than {MAX_DEPTH} levels deep"
 
 
 def read_yaml(path: Path) -> str:
@@ -45,11 +37,11 @@ def read_documents(path: Path) -> list[Any]:
 def parse_documents(text: str, reader: type[Loader] = Loader) -> Iterator[Any]:
     """The YAML documents in `text`, one at a time. Raises SpecError."""
     try:
-        _refuse_too_much(text)
+        check_limits(text)
         loader = reader(text)
         while loader.check_node():
             node = cast(yaml.Node, loader.get_node())
-            _Inspection(loader).size(node, 0)
+            _Inspection(loader).check(node)
             yield loader.construct_document(node)
     except yaml.MarkedYAMLError as error:
         raise SpecError([_syntax_problem(error, text)]) from error
@@ -60,7 +52,7 @@ def parse_documents(text: str, reader: type[Loader] = Loader) -> Iterator[Any]:
             raise
         raise SpecError([f"not YAML: {error}"]) from error
     except RecursionError as error:
-        raise SpecError([_TOO_DEEP]) from error
+        raise SpecError([TOO_DEEP]) from error
 
 
 def yaml_text(document: Mapping[str, Any]) -> str:
@@ -73,7 +65,7 @@ def plain(value: Any, path: tuple[str | int, ...] = ()) -> Any:
     """`value` as plain JSON types: dicts with string keys, lists, strings, numbers. Raises SpecError for anything
     else."""
     if len(path) > MAX_DEPTH:
-        raise SpecError([_TOO_DEEP])
+        raise SpecError([TOO_DEEP])
     if isinstance(value, Mapping):
         return {_key(key): plain(entry, (*path, _key(key))) for key, entry in value.items()}
     if isinstance(value, (list, tuple)):
@@ -105,26 +97,21 @@ def _key(key: object) -> str:
 
 
 class _Inspection:
-    """Refuses duplicate keys, unknown tags, loops and alias bombs before any object is created from the nodes."""
+    """Refuses duplicate keys, unknown tags and loops before any object is created from the nodes."""
 
     def __init__(self, loader: yaml.SafeLoader) -> None:
         self._loader = loader
-        self._sizes: dict[int, int] = {}
         self._open: set[int] = set()
 
-    def size(self, node: yaml.Node, depth: int) -> int:
-        """The number of values in `node` after expanding its aliases."""
-        if depth > MAX_DEPTH:
-            raise SpecError([_TOO_DEEP])
+    def check(self, node: yaml.Node) -> None:
         if id(node) in self._open:
-            raise SpecError([f"{_line(node)}: the alias refers to what it is part of"])
-        if id(node) not in self._sizes:
-            self._open.add(id(node))
-            self._sizes[id(node)] = 1 + sum(self.size(child, depth + 1) for child in self._children(node))
-            self._open.remove(id(node))
-        if self._sizes[id(node)] > MAX_VALUES:
-            raise SpecError([f"{_line(node)}: more than {MAX_VALUES} values"])
-        return self._sizes[id(node)]
+            raise SpecError([f"{line_of(node)}: the alias refers to what it is part of"])
+        if len(self._open) > MAX_DEPTH:
+            raise SpecError([TOO_DEEP])
+        self._open.add(id(node))
+        for child in self._children(node):
+            self.check(child)
+        self._open.remove(id(node))
 
     def _children(self, node: yaml.Node) -> list[yaml.Node]:
         if isinstance(node, yaml.MappingNode):
@@ -143,32 +130,14 @@ class _Inspection:
         seen: set[str] = set()
         for key_node, _ in node.value:
             if not isinstance(key_node, yaml.ScalarNode):
-                raise SpecError([f"{_line(key_node)}: a key must be text, not a list or mapping"])
+                raise SpecError([f"{line_of(key_node)}: a key must be text, not a list or mapping"])
             if key_node.value in seen:
-                raise SpecError([f"{_line(key_node)}: key {shown(key_node.value)} is written twice"])
+                raise SpecError([f"{line_of(key_node)}: key {shown(key_node.value)} is written twice"])
             seen.add(key_node.value)
 
     def _expect_tag(self, node: yaml.Node, name: str) -> None:
         if node.tag != f"{STANDARD_TAG}{name}":
-            raise SpecError([f"{_line(node)}: the tag {shown(node.tag)} is not supported here"])
-
-
-def _refuse_too_much(text: str) -> None:
-    """Count the values without building objects, which libyaml does in a second if reading takes a minute. Raises
-    SpecError."""
-    documents = values = 0
-    with suppress(yaml.YAMLError, UnicodeError):  # told by who reads it
-        for event in yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
-            documents += isinstance(event, yaml.DocumentStartEvent)
-            values += isinstance(event, yaml.NodeEvent)
-            if documents > MAX_DOCUMENTS:
-                raise SpecError([f"{_line(event)}: more than {MAX_DOCUMENTS} documents"])
-            if values > MAX_VALUES:
-                raise SpecError([f"{_line(event)}: more than {MAX_VALUES} values"])
-
-
-def _line(part: yaml.Node | yaml.Event) -> str:
-    return f"line {part.start_mark.line + 1}" if part.start_mark else ""
+            raise SpecError([f"{line_of(node)}: the tag {shown(node.tag)} is not supported here"])
 
 
 def _syntax_problem(error: yaml.MarkedYAMLError, text: str) -> str:

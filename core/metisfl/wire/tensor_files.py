@@ -8,7 +8,7 @@ produce the same file, so its checksum shows whether two sides have the same ten
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, BinaryIO
 
@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.wire.layout import Buffer, TensorSpec, numpy_dtype
+from metisfl.wire.limits import MAX_DIMENSIONS
 
 DTYPES = {
     "float16": "F16",
@@ -36,8 +37,18 @@ _NAMES = {short: name for name, short in DTYPES.items()}
 RESERVED_NAME = "__metadata__"
 """Not allowed as the name of a tensor, because the header has metadata under this key."""
 
-MAX_HEADER_BYTES = 100_000_000
-"""Limit of the format."""
+MAX_HEADER_BYTES = 16 << 20
+MAX_HEADER_VALUES = 1_000_000
+"""Enough for the largest layout. The format allows 100 MB, which can take gigabytes as Python objects."""
+
+_OTHER_FILES = {
+    b'"weight_map"': "it is the index of a sharded model: merge the shards into one file, with Transformers by "
+    'model.save_pretrained(folder, max_shard_size="1000GB")',
+    b"git-lfs": "it is a pointer of Git LFS: get the file with `git lfs pull`",
+    b"<!doctype html": "it is a web page: use the file's own address, on Hugging Face with /resolve/ for /blob/",
+    b"pk\x03\x04": "it is a zip file, as torch.save writes: save the tensors with safetensors.torch.save_file",
+}
+"""Advice on files that are mistaken for a model, by what their beginning contains, in lower case."""
 
 PIECE_BYTES = 16 << 20
 
@@ -98,12 +109,8 @@ def header(tensors: Iterable[TensorSpec], metadata: Mapping[str, str]) -> bytes:
 
 def read_header(file: BinaryIO) -> Header:
     """Raises ValueError if the header is invalid. Does not check whether the file is complete."""
-    file.seek(0)
-    length = int.from_bytes(file.read(8), "little")
-    if length > MAX_HEADER_BYTES:
-        raise ValueError(f"a header of {length} bytes is not a safetensors header")
-    document = json.loads(file.read(length))
-    data = 8 + length
+    document = _read_json(file)
+    data = file.tell()
     try:
         metadata = document.pop(RESERVED_NAME, {})
         locations = {name: _location(name, entry, data) for name, entry in document.items()}
@@ -112,13 +119,35 @@ def read_header(file: BinaryIO) -> Header:
     return Header(locations, metadata, data)
 
 
-def mapped(file: BinaryIO) -> dict[str, NDArray[Any]]:
+def _read_json(file: BinaryIO) -> Any:
+    file.seek(0)
+    start = file.read(8)
+    length = int.from_bytes(start, "little")
+    if length > MAX_HEADER_BYTES:
+        start = (start + file.read(4096)).lower()
+        too_long = f"a header of {length} bytes, where at most {MAX_HEADER_BYTES >> 20} MiB are allowed"
+        raise ValueError(next((advice for mark, advice in _OTHER_FILES.items() if mark in start), too_long))
+    text = file.read(length)
+    if len(start) + len(text) < 8 + length:
+        raise ValueError("the file ends within its header")
+    # An upper bound that needs no parsing: each entry of a list or object follows one of these characters.
+    if sum(text.count(mark) for mark in b",[{") > MAX_HEADER_VALUES:
+        raise ValueError(f"the header has more than {MAX_HEADER_VALUES} values")
+    try:
+        return json.loads(text)
+    except RecursionError:
+        raise ValueError("the header is nested too deeply") from None
+
+
+def mapped(file: BinaryIO, only: Container[str] | None = None) -> dict[str, NDArray[Any]]:
     """The tensors of an open file, as read-only memory maps. The file may be removed, and only tensors that are read
-    use memory. Raises ValueError if the file is incomplete."""
+    use memory. `only`: the names to return, by default all. Raises ValueError if the file is incomplete."""
     found = read_header(file)
     whole = np.memmap(file, np.uint8, "r") if found.locations else np.zeros(0, np.uint8)
     tensors = {}
     for name, location in found.locations.items():
+        if only is not None and name not in only:
+            continue
         part = whole[location.start : location.start + location.nbytes]
         if part.size != location.nbytes:
             raise ValueError(f"the file ends within tensor '{name}'")
@@ -136,7 +165,11 @@ def pieces(tensor: NDArray[Any]) -> Iterator[Buffer]:
 
 def _location(name: str, entry: Mapping[str, Any], data: int) -> Location:
     start, stop = entry["data_offsets"]
+    numbers = (start, stop, *entry["shape"][: MAX_DIMENSIONS + 1])
+    if len(entry["shape"]) > MAX_DIMENSIONS or not all(type(each) is int and 0 <= each < 2**63 for each in numbers):
+        raise ValueError(f"tensor {name[:100]!r} has an invalid shape or offsets")
     tensor = TensorSpec(name, _NAMES.get(entry["dtype"], str(entry["dtype"])), tuple(entry["shape"]))
-    if tensor.dtype in DTYPES and not (0 <= start <= stop and stop - start == nbytes_of(tensor)):
-        raise ValueError(f"tensor '{name}' is {tensor}, which does not take the bytes from {start} to {stop}")
+    if tensor.dtype in DTYPES and stop - start != nbytes_of(tensor):
+        kind = f"{tensor.dtype}{list(tensor.shape)}"
+        raise ValueError(f"tensor {name[:100]!r} is {kind}, which does not take the bytes from {start} to {stop}")
     return Location(tensor, data + start, stop - start)

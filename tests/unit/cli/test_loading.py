@@ -241,6 +241,21 @@ def test_an_alias_bomb_is_refused_before_it_grows(tmp_path: Path) -> None:
     assert "more than 200000 values" in problem
 
 
+@pytest.mark.parametrize(
+    "template",
+    [
+        "x: &a TEXT\ny: [" + "*a," * 20_000 + "]",
+        "x: &a {k: [TEXT]}\ny: [" + "{<<: *a}," * 500 + "]",
+        ("---\nx: &a TEXT\ny: [" + "*a," * 100 + "]\n") * 5,
+        "%YAML 1.3\n---\nx: &a TEXT\ny: [" + "*a," * 500 + "]",
+    ],
+    ids=["text", "merge keys", "several documents", "not readable by libyaml"],
+)
+def test_aliases_that_expand_to_too_much_text_are_refused(template: str, tmp_path: Path) -> None:
+    (problem,) = problems_in(template.replace("TEXT", "x" * 10_000), tmp_path)
+    assert problem.endswith("more than 4 MiB of text with aliases expanded")
+
+
 def test_a_file_that_is_not_text_says_so(tmp_path: Path) -> None:
     path = tmp_path / "federation.yaml"
     path.write_bytes(b"\xff\xfe\x00")
