@@ -22,6 +22,7 @@ from metisfl.api import (
     RoundDocument,
     UpdateDocument,
 )
+from metisfl.api.changes import EVENT_HEADERS
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.host.downloads import SHA256_HEADER
 from metisfl.page import headers as page_headers
@@ -138,7 +139,7 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         if events.viewers >= MAX_VIEWERS:
             raise HTTPException(503, f"{MAX_VIEWERS} viewers are connected already: close a page, or try again later")
         stream = events.stream(Position.parse(last_event_id))
-        return StreamingResponse(stream, media_type="text/event-stream", headers={"Cache-Control": "no-store"})
+        return StreamingResponse(stream, media_type="text/event-stream", headers=EVENT_HEADERS)
 
     @app.get("/v1/models", summary="Stored model versions, oldest first")
     async def models() -> list[ModelDocument]:

@@ -37,6 +37,8 @@ def why_foreign(headers: Mapping[str, str]) -> str:
     if host.rpartition(":")[0] not in _THIS_MACHINE and host not in _THIS_MACHINE:
         return f"requests must be sent to 127.0.0.1 or localhost, not to '{host}'"
     origin = headers.get("origin")
-    if origin is not None and origin != f"http://{host}":
+    # A reverse proxy replaces Host. The browser still says whether the request is from the page that the proxy served,
+    # in a header that pages cannot set.
+    if origin not in (None, f"http://{host}") and headers.get("sec-fetch-site") != "same-origin":
         return f"requests from pages of '{origin}' are refused"
     return ""

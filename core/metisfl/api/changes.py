@@ -22,6 +22,9 @@ from metisfl.api.documents import (
 
 MAX_LOST_NAMES = 20
 
+EVENT_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+"""Headers of a stream of events. Without the second one, nginx holds events back until its buffer is full."""
+
 SILENCE_SECONDS = 10.0
 """Something is sent after this time without an event, so that a page notices a broken connection."""
 

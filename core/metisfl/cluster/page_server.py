@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from metisfl.api.access import TOKEN_HEADER, page_address, why_foreign
+from metisfl.api.changes import EVENT_HEADERS
 from metisfl.cluster.access import Cluster, ClusterError
 from metisfl.cluster.controller import open_model
 from metisfl.cluster.live_view import LiveView
@@ -54,7 +55,7 @@ class _Handler(BaseHTTPRequestHandler):
         elif self._admitted():
             if path == "/v1/events":
                 stream = self.server.view.events(self.headers.get("Last-Event-ID", ""))
-                self._answer(200, {"Content-Type": "text/event-stream"}, (event.encode() for event in stream))
+                self._answer(200, {"Content-Type": "text/event-stream", **EVENT_HEADERS}, map(str.encode, stream))
             elif found := _MODEL.fullmatch(path):
                 self._send_model(int(found[1]))
             else:

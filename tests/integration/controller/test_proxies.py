@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from benchmarks.compare.children import free_ports
@@ -59,6 +60,11 @@ http {{
   }}
 }}
 """
+
+NGINX_PAGE = (
+    NGINX_HTTP.partition("  server")[0]
+    + "server {{ listen 127.0.0.1:{port}; location /fl/ {{ proxy_pass http://{target}/; }} }} }}"
+)
 
 HAPROXY = """
 defaults
@@ -180,3 +186,22 @@ async def test_a_receipt_reaches_the_learner_before_the_end_of_its_stream(
         behind.lease = player.lease
         for _ in range(5):
             assert (await behind.upload(task)).outcome == pb.OUTCOME_DUPLICATE
+
+
+async def test_events_and_buttons_work_behind_nginx_with_default_settings(
+    start: Callable[..., Proxy], served: Any, tmp_path: Path
+) -> None:
+    require("nginx")
+    (tmp_path / "token").write_text("a-token-of-this-test")
+    settings = {"METISFL_API_TOKEN_FILE": str(tmp_path / "token"), "METISFL_USER_ACTIONS": "true"}
+    async with served(settings=settings) as table:
+        origin = f"http://{start(nginx(NGINX_PAGE))(table.http)}"
+        async with httpx.AsyncClient(base_url=f"{origin}/fl", timeout=START_SECONDS, trust_env=False) as client:
+            client.headers["X-Metisfl-Token"] = "a-token-of-this-test"
+            async with client.stream("GET", "/v1/events") as events:
+                lines = events.aiter_lines()
+                assert (await anext(lines)).startswith("id: ")
+                assert (await anext(lines)).startswith("data: {")
+            for site, status in (("cross-site", 403), ("same-site", 403), ("same-origin", 200)):
+                paused = await client.post("/v1/pause", headers={"Origin": origin, "Sec-Fetch-Site": site})
+                assert paused.status_code == status
