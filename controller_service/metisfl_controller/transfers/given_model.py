@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import tempfile
+import os
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from metisfl.api.access import token_headers
 from metisfl.host.downloads import DownloadError
+from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
 
@@ -39,13 +41,14 @@ async def open_given_model(
     if spec.from_ is InitialModelSource.FILE:
         return await asyncio.to_thread(_open, Path(spec.file or ""), spec.sha256)
     if spec.from_ is InitialModelSource.URL:
-        return await _download(spec.url or "", {}, spec.sha256, folder, log)
+        return await _download(spec.url or "", {}, os.environ, spec.sha256, folder, log)
     if earlier is None:
         raise GivenModelError(f"federation '{spec.federation}' can only be found in a cluster and by `metisfl run`")
     url = f"{earlier.address}/v1/models/latest"
     try:
         token = await asyncio.to_thread(earlier.token.read_text) if earlier.token else None
-        return await _download(url, token_headers(token), None, folder, log)
+        # Without a proxy, which could not reach a Service of the cluster, and would see the token.
+        return await _download(url, token_headers(token), {}, None, folder, log)
     except FileNotFoundError as error:
         raise GivenModelError(f"there is no federation '{spec.federation}' in this namespace") from error
     except GivenModelError as error:
@@ -65,21 +68,19 @@ def _open(path: Path, sha256: str | None) -> BinaryIO:
 
 
 async def _download(
-    url: str, headers: dict[str, str], sha256: str | None, folder: Path, log: ContextLogger
+    url: str, headers: dict[str, str], proxies: Mapping[str, str], sha256: str | None, folder: Path, log: ContextLogger
 ) -> BinaryIO:
     # Imported here, because most federations start from a learner's model, and httpx takes long to import.
     from metisfl_controller.transfers.resumed_download import download
 
-    log.info("fetching the initial model from %s", url)
-    # An unlinked file, which disappears with this process, however it ends.
-    file: BinaryIO = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115 - the caller closes it
+    log.info("fetching the initial model from %s", redacted(url))
     try:
-        announced = await download(url, headers, file, log)
+        file, announced = await download(url, headers, proxies, folder, log)
+    except DownloadError as error:
+        raise GivenModelError(str(error)) from error
+    try:
         found = await asyncio.to_thread(_digest, file)
         _compare(found, sha256 or announced or found)
-    except DownloadError as error:
-        file.close()
-        raise GivenModelError(str(error)) from error
     except BaseException:
         file.close()
         raise

@@ -3,59 +3,141 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
+import shutil
+import tempfile
+import time
+import zlib
+from asyncio import sleep
 from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass
+from email.utils import mktime_tz, parsedate_tz
+from pathlib import Path
 from typing import BinaryIO
 
 import httpx
 
+from metisfl.backoff import Backoff
 from metisfl.host.downloads import SHA256_HEADER, DownloadError
+from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
+from metisfl_controller.transfers.proxy_transport import ProxyTransport
 
 ATTEMPTS = 6
-FIRST_DELAY = 1.0
-"""Seconds before the second attempt. The delay doubles with each further attempt."""
+"""Limit of consecutive attempts that get no further than an earlier one."""
+
+BACKOFF = Backoff(first=1.0, longest=30.0)
+MAX_RETRY_AFTER_SECONDS = 600.0
 
 TIMEOUT_SECONDS = 60.0
 """Time limit for a response, and for each part of it."""
 
-
-async def download(url: str, headers: Mapping[str, str], file: BinaryIO, log: ContextLogger) -> str | None:
-    """Download to the file, resuming after interruptions. Returns the SHA-256 in the server's response, if any.
-
-    Raises DownloadError after the last attempt, and OSError."""
-    async with httpx.AsyncClient(headers=headers, timeout=TIMEOUT_SECONDS, follow_redirects=True) as client:
-        return await _fetch(client, url, file, log)
+_TEMPORARY = (httpx.codes.REQUEST_TIMEOUT, httpx.codes.TOO_MANY_REQUESTS)
+_IDENTITY = "identity"
 
 
-async def _fetch(client: httpx.AsyncClient, url: str, file: BinaryIO, log: ContextLogger) -> str | None:
-    for attempt in range(1, ATTEMPTS + 1):
+async def download(
+    url: str, headers: Mapping[str, str], proxies: Mapping[str, str], folder: Path, log: ContextLogger
+) -> tuple[BinaryIO, str | None]:
+    """The content as an unlinked file in `folder`, which the caller closes, and the SHA-256 that the server announced.
+
+    `proxies`: an environment with proxy variables. Raises DownloadError and OSError."""
+    with ExitStack() as files:
+        body = _Body(files.enter_context(tempfile.TemporaryFile(dir=folder)))
+        async with httpx.AsyncClient(
+            headers=headers, timeout=TIMEOUT_SECONDS, follow_redirects=True, transport=ProxyTransport(proxies)
+        ) as client:
+            await _fetch(client, url, body, log)
+        file = body.file
+        if body.encoding != _IDENTITY:
+            file = files.enter_context(tempfile.TemporaryFile(dir=folder))
+            await asyncio.to_thread(_decode, url, body, file)
+        files.pop_all()
+        return file, body.sha256
+
+
+@dataclass
+class _Body:
+    """What has arrived, still encoded, because ranges count the encoded bytes (RFC 9110, section 14.1.2)."""
+
+    file: BinaryIO
+    encoding: str = _IDENTITY
+    sha256: str | None = None
+
+    async def receive_rest(self, client: httpx.AsyncClient, url: str) -> None:
+        """One attempt. Raises httpx.HTTPError."""
+        start = self.file.tell()
+        # What is compressed on the fly cannot be resumed. Object stores send what was stored, whatever is asked for.
+        headers = {"Accept-Encoding": _IDENTITY, **({"Range": f"bytes={start}-"} if start else {})}
+        async with client.stream("GET", url, headers=headers) as response:
+            encoding = response.headers.get("Content-Encoding", "").lower() or _IDENTITY
+            partial = response.status_code == httpx.codes.PARTIAL_CONTENT
+            fits = response.headers.get("Content-Range", f"bytes {start}-").startswith(f"bytes {start}-")
+            refused = response.status_code == httpx.codes.REQUESTED_RANGE_NOT_SATISFIABLE
+            if refused or (partial and not (fits and encoding == self.encoding)):
+                self._discard()
+                raise httpx.RemoteProtocolError("the server does not continue where the download stopped")
+            response.raise_for_status()
+            if not partial:
+                self._discard()
+            self.encoding, self.sha256 = encoding, response.headers.get(SHA256_HEADER)
+            async for piece in response.aiter_raw():
+                await asyncio.to_thread(self.file.write, piece)
+
+    def _discard(self) -> None:
+        self.file.seek(0)
+        self.file.truncate()
+
+
+async def _fetch(client: httpx.AsyncClient, url: str, body: _Body, log: ContextLogger) -> None:
+    furthest = failures = 0
+    while True:
         try:
-            start = file.tell()
-            async with client.stream("GET", url, headers=_rest(start)) as response:
-                response.raise_for_status()
-                if response.status_code != httpx.codes.PARTIAL_CONTENT:
-                    file.seek(0)
-                    file.truncate()
-                async for piece in response.aiter_raw():
-                    await asyncio.to_thread(file.write, piece)
-                announced: str | None = response.headers.get(SHA256_HEADER)
-                return announced
+            return await body.receive_rest(client, url)
+        except httpx.HTTPStatusError as error:
+            response = error.response
+            problem, asked = f"status {response.status_code}", _retry_after(response)
+            if response.is_client_error and response.status_code not in _TEMPORARY:
+                # Without the cause, which quotes the whole URL.
+                raise _failure(url, problem) from None
         except httpx.HTTPError as error:
-            final = isinstance(error, httpx.HTTPStatusError) and error.response.is_client_error
-            if final or attempt == ATTEMPTS:
-                raise DownloadError(f"{url} cannot be downloaded: {_words(error)}") from error
-            delay = FIRST_DELAY * 2 ** (attempt - 1)
-            log.warning("the initial model did not arrive, next attempt in %g s: %s", delay, _words(error))
-            await asyncio.sleep(delay)
-    raise AssertionError("the last attempt returns or raises")
+            problem, asked = redacted(str(error)) or type(error).__name__, 0.0
+        except (httpx.InvalidURL, UnicodeError) as error:
+            raise _failure(url, str(error)) from None
+        if asked > MAX_RETRY_AFTER_SECONDS:
+            raise _failure(url, f"{problem}, and the server asks to try again in {asked:.0f} s")
+        failures = 0 if body.file.tell() > furthest else failures + 1
+        furthest = max(furthest, body.file.tell())
+        if failures == ATTEMPTS:
+            raise _failure(url, problem)
+        delay = max(asked, BACKOFF.delay(max(failures - 1, 0)))
+        log.warning("the initial model did not arrive, next attempt in %.0f s: %s", delay, problem)
+        await sleep(delay)
 
 
-def _rest(start: int) -> dict[str, str]:
-    # Without compression, because a compressed response could not be resumed.
-    return {"Accept-Encoding": "identity", **({"Range": f"bytes={start}-"} if start else {})}
+def _retry_after(response: httpx.Response) -> float:
+    """Seconds to wait according to the header, which has a number or a date; 0 if it is missing or invalid."""
+    value = response.headers.get("Retry-After", "")
+    if value.isdecimal():
+        return float(value)
+    try:
+        return mktime_tz(date) - time.time() if (date := parsedate_tz(value)) else 0.0
+    except (ValueError, OverflowError):
+        return 0.0
 
 
-def _words(error: httpx.HTTPError) -> str:
-    if isinstance(error, httpx.HTTPStatusError):
-        return f"status {error.response.status_code}"
-    return str(error) or type(error).__name__
+def _decode(url: str, body: _Body, target: BinaryIO) -> None:
+    """Closes the body's file. Raises DownloadError and OSError."""
+    body.file.seek(0)
+    with body.file:
+        # Stored objects can have any text here, such as "aws-chunked". The checksum shows if the content is encoded.
+        source = gzip.GzipFile(fileobj=body.file, mode="rb") if "gzip" in body.encoding else body.file
+        try:
+            shutil.copyfileobj(source, target)
+        except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+            raise _failure(url, f"its gzip encoding is damaged: {error}") from error
+
+
+def _failure(url: str, problem: str) -> DownloadError:
+    return DownloadError(f"{redacted(url)} cannot be downloaded: {redacted(problem)}")

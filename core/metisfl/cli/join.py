@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl.cli.parameters import parameters_option
+from metisfl.host.proxies import ignored_by_grpc
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -142,6 +143,8 @@ def join(
     except OSError as error:
         raise click.UsageError(f"{file}: cannot be read: {error.strerror or error}") from error
     _warn_of_others(file, bundle)
+    if warning := ignored_by_grpc(bundle.spec.endpoint, os.environ):
+        click.echo(warning, err=True)
     site = Site(
         entrypoint=entrypoint or bundle.spec.entrypoint,
         parameters=parameters,

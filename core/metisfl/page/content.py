@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from metisfl.api.changes import SettingsDocument, TargetDocument
 from metisfl.display.formatting import goal, shape
+from metisfl.host.urls import redacted
 from metisfl.spec import Federation
 from metisfl.spec.documents import yaml_text
 
@@ -19,5 +20,5 @@ def settings_document(federation: Federation) -> SettingsDocument:
         target=TargetDocument(metric=target.name, value=float(bound), source=target.source)
         if target and bound
         else None,
-        yaml=yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True)),
+        yaml=redacted(yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True))),
     )

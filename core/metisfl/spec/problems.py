@@ -12,6 +12,7 @@ from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
 from metisfl.entrypoints import suggest_entrypoint
+from metisfl.host.urls import redacted
 from metisfl.spec import fields, pods
 from metisfl.spec.constraint import BrokenConstraintsError
 from metisfl.spec.paths import keys_of, model_at
@@ -88,7 +89,7 @@ def shown(value: object) -> str:
     if value is None:
         return "an empty value"
     text = str(value).lower() if isinstance(value, bool) else repr(value)
-    return _cut(text)
+    return _cut(redacted(text))
 
 
 def _cut(text: str) -> str:

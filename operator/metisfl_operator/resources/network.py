@@ -5,6 +5,8 @@ They only have an effect if the cluster's network enforces them.
 
 from __future__ import annotations
 
+from urllib.parse import urlsplit
+
 from metisfl.spec import Federation
 from metisfl.spec.aggregators import ParentSpec
 from metisfl.spec.expose import ExposeType
@@ -92,11 +94,20 @@ def _output_egress(federation: Federation) -> list[Manifest]:
 def _initial_model_egress(initial: InitialModelSpec) -> list[Manifest]:
     """Access to the source of the initial model."""
     if initial.url is not None:
-        return [{"ports": [_tcp(443 if initial.url.startswith("https:") else 80)]}]
+        return [{"ports": [_tcp(_port_of(initial.url))]}]
     if initial.federation is not None:
         pods = {"podSelector": {"matchLabels": names.selector_labels(initial.federation, names.CONTROLLER)}}
         return [{"to": [pods], "ports": [_tcp(names.HTTP_PORT)]}]
     return []
+
+
+def _port_of(url: str) -> int:
+    default = 443 if url.startswith("https:") else 80
+    try:
+        return urlsplit(url).port or default
+    except ValueError:
+        # The controller reports the invalid URL.
+        return default
 
 
 def _parent_egress(parent: ParentSpec | None) -> list[Manifest]:

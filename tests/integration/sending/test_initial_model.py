@@ -15,6 +15,7 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from metisfl.backoff import Backoff
 from metisfl_learner import Learner, TrainingResult
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_sending import Network, Site, Tied, TiedSite, client_of, kind, run
@@ -110,7 +111,7 @@ async def test_a_file_in_which_tied_tensors_are_once(tmp_path: Path) -> None:
 
 
 async def test_a_download_that_breaks_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_controller.transfers.resumed_download.FIRST_DELAY", 0.01)
+    monkeypatch.setattr("metisfl_controller.transfers.resumed_download.BACKOFF", Backoff(0.01, 0.01))
     expected = saved(tmp_path / "given.safetensors", Network(seed=7))
     content = (tmp_path / "given.safetensors").read_bytes()
     sha256 = hashlib.sha256(content).hexdigest()

@@ -180,6 +180,19 @@ def test_a_bundle_that_others_can_read_is_told(
     assert "others can read this file" in metisfl("join", str(file), "--state-dir", str(tmp_path / "s")).output
 
 
+def test_join_warns_that_the_upper_case_proxy_variable_is_ignored(
+    metisfl: Callable[..., Result], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "execve", lambda *arguments: None)
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HTTPS_PROXY", "http://user:password@proxy.example:3128")
+    write_bundle(tmp_path / "bundle.yaml", bundle())
+    output = metisfl("join", str(tmp_path / "bundle.yaml"), "--state-dir", str(tmp_path / "s")).output
+    assert 'export https_proxy="$HTTPS_PROXY"' in output
+    assert "password" not in output
+
+
 def test_wrong_parameters_are_told(metisfl: Callable[..., Result], tmp_path: Path) -> None:
     file = tmp_path / "bundle.yaml"
     write_bundle(file, bundle())

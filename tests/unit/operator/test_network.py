@@ -112,6 +112,15 @@ def test_the_controller_connects_to_dns_alone_unless_it_has_an_output(policies: 
     assert allows(policies(more), "egress", CONTROLLER, {}, 3128)
 
 
+@pytest.mark.parametrize(
+    ("server", "port"),
+    [("http://store", 80), ("http://store:9000", 9000), ("https://[fd00::1]:9000", 9000), ("https://store:99999", 443)],
+)
+def test_only_the_port_of_the_initial_models_url_is_opened(policies: Any, server: str, port: int) -> None:
+    found = policies(initialModel={"from": "Url", "url": f"{server}/base.safetensors", "sha256": "0" * 64})
+    assert [each for each in (80, 443, 9000) if allows(found, "egress", CONTROLLER, {}, each)] == [port]
+
+
 def test_the_controller_reaches_what_its_initial_model_comes_from(policies: Any) -> None:
     file = {"url": "https://example.org/base.safetensors", "sha256": "0" * 64}
     assert allows(policies(initialModel={"from": "Url", **file}), "egress", CONTROLLER, {}, 443)

@@ -8,6 +8,7 @@ import yaml
 
 from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries
 from metisfl.host.files import write_text
+from metisfl.host.urls import redacted
 from metisfl.local.results.record import RunRecord
 from metisfl.page import report_page
 from metisfl.page.content import settings_document
@@ -25,7 +26,7 @@ def render(record: RunRecord) -> str:
     federation = parse_federation(yaml.safe_load(record.federation_yaml))
     return report_page(
         ChangesDocument(
-            settings=settings_document(federation).model_copy(update={"yaml": record.federation_yaml}),
+            settings=settings_document(federation).model_copy(update={"yaml": redacted(record.federation_yaml)}),
             federation=head(document),
             learners=document.learners,
             evaluators=document.evaluators,

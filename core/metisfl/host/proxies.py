@@ -1,0 +1,44 @@
+"""Interprets the proxy variables: `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in either case."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import ip_address, ip_network
+
+
+def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str]) -> str | None:
+    """The URL of the proxy for a server, or None for a direct connection.
+
+    `no_proxy` lists domains and addresses, each with or without a port, networks in CIDR notation, or `*`.
+    """
+    proxy = _value(f"{scheme}_proxy", environment) or _value("all_proxy", environment)
+    exceptions = _value("no_proxy", environment).lower().replace(",", " ").split()
+    if not proxy or any(_matches(entry, host.lower().strip("[]"), port) for entry in exceptions):
+        return None
+    return proxy if "://" in proxy else f"http://{proxy}"
+
+
+def ignored_by_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
+    """A warning if other programs would reach `endpoint` (host:port) through a proxy that gRPC does not know of."""
+    host, _, port = endpoint.rpartition(":")
+    if environment.keys() & {"grpc_proxy", "https_proxy", "http_proxy"}:
+        return None
+    if proxy_for("https", host, int(port), environment) is None:
+        return None
+    name = next(name for name in ("HTTPS_PROXY", "all_proxy", "ALL_PROXY") if environment.get(name))
+    return (
+        f"{name} is ignored, and the learner connects to {endpoint} directly. To connect through an HTTP proxy, set "
+        f'https_proxy, in lower case: export https_proxy="${name}"'
+    )
+
+
+def _value(name: str, environment: Mapping[str, str]) -> str:
+    return environment.get(name, environment.get(name.upper(), "")).strip()
+
+
+def _matches(entry: str, host: str, port: int) -> bool:
+    entry = entry.removesuffix(f":{port}").strip("[]")
+    with suppress(ValueError):
+        return ip_address(host) in ip_network(entry, strict=False)
+    return entry == "*" or f".{host}".endswith(f".{entry.lstrip('*.')}")

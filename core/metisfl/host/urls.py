@@ -1,0 +1,13 @@
+"""Hides the secrets in URLs, for messages, logs and pages."""
+
+from __future__ import annotations
+
+import re
+
+# A URL may contain quotes. One at its end belongs to the text around it.
+_URL = re.compile(r"""://([^\s/?#]*@)?([^\s?]*)(\?\S*[^\s'"])?""")
+
+
+def redacted(text: str) -> str:
+    """`text` with `…` for the credentials and the query of each URL. A presigned URL has its signature in the query."""
+    return _URL.sub(lambda url: f"://{'…@' if url[1] else ''}{url[2]}{'?…' if url[3] else ''}", text)
