@@ -21,9 +21,19 @@ SERVICE = "metisfl.v1.Controller"
 AGGREGATOR = "aggregator"
 """What an aggregator sends in Join as `framework`, where other learners name theirs."""
 
+_PING_SECONDS = 20
+_PING_TIMEOUT_SECONDS = 60
+"""A ping waits behind the megabytes of a model that are already in buffers, and data that arrive meanwhile do not count
+as its answer. With 30 s, transfers at 1 Mbit/s through a proxy are cut."""
+
+MAX_SILENCE_SECONDS = _PING_SECONDS + _PING_TIMEOUT_SECONDS
+"""A learner's calls fail at most this long after the other side has stopped answering."""
+
 _COMMON_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+    # keepalive_timeout_ms does not end a connection whose packets a proxy still acknowledges. This does.
+    ("grpc.http2.ping_timeout_ms", 1000 * _PING_TIMEOUT_SECONDS),
 )
 
 SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
@@ -49,7 +59,7 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     *_COMMON_OPTIONS,
     # Load balancers close connections that are idle for about a minute.
-    ("grpc.keepalive_time_ms", 20_000),
+    ("grpc.keepalive_time_ms", 1000 * _PING_SECONDS),
     ("grpc.keepalive_timeout_ms", 20_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),

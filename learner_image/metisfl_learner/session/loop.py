@@ -14,7 +14,7 @@ import grpc.aio
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import Need, refusal
-from metisfl.wire.rpc import AGGREGATOR
+from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
@@ -44,9 +44,9 @@ RENEWAL_SECONDS = 0.2
 RETRY_SECONDS = 2.0
 """Delay after a failed renewal."""
 
-ALIVE_SECONDS = 60.0
-"""A stream that was open for longer than this had a running controller, even if it sent nothing: gRPC pings the other
-side every 20 s, and waits for 20 s. Messages that were sent prove nothing, because a proxy may have accepted them."""
+ALIVE_SECONDS = MAX_SILENCE_SECONDS + 20.0
+"""A stream that was open for longer than this had a running controller, even if it sent nothing: keepalive would have
+ended it. Messages that were sent prove nothing, because a proxy may have accepted them."""
 
 MAX_UNANSWERED = 2
 """After this number of consecutive attempts without a response, for whatever reason, the learner joins again. Some
