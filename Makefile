@@ -19,10 +19,10 @@ QUICK := tests/unit tests/charts tests/integration/operator \
 OLDEST := $(abspath $(VENV))/oldest
 # Without cached bytecode, each of the tests' many processes would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
-CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
+CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks processes slow oldest-kubernetes integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -31,7 +31,7 @@ venv: $(READY) ## Create .venv with everything that run and test need
 
 # torch goes first and by its exact version. hack/torch-index finds its CPU build; TORCH_INDEX names a mirror or a folder.
 $(READY): pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed: make PYTHON=python3.11 venv")'
+	@$(PYTHON) hack/check-python
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing the pinned packages, a minute or two …"
@@ -111,6 +111,12 @@ browser: $(READY) ## The report in a real browser
 
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
 	$(BIN)/python -m pytest -m "not slow" tests/cluster
+
+newest-python: $(READY) ## Run federations on the newest Python, with the newest packages
+	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions newest 3.15
+
+lowest-versions: $(READY) ## Run federations with the lowest versions that pyproject.toml allows
+	PATH="$(abspath $(BIN)):$$PATH" hack/try-versions lowest 3.11
 
 images: ## Build the three images and load them into the cluster, or push them: PUSH=registry/prefix TAG=1.0
 	hack/images $(if $(PUSH),--push $(PUSH)) $(if $(TAG),--tag $(TAG))

@@ -397,3 +397,11 @@ def test_a_release_fails_when_an_image_cannot_be_built(tmp_path: Path) -> None:
     (tmp_path / "hack" / "images").chmod(0o755)
     with pytest.raises(subprocess.CalledProcessError):
         script("release").build_images(tmp_path, tmp_path, "localhost", "1.0")
+
+
+def test_make_venv_says_what_to_do_with_a_python_that_the_pins_do_not_support() -> None:
+    problem = script("check-python").problem
+    assert problem((3, 11)) is None
+    assert "make PYTHON=python3." in problem((3, 9))
+    assert "pip install" not in problem((3, 9))
+    assert "pip install '.[local,sklearn]'" in problem((3, 99))

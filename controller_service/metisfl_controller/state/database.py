@@ -15,7 +15,7 @@ Isolation = Literal["DEFERRED"] | None
 def connect(directory: Path, isolation: Isolation, timeout: float, durable: bool = True) -> sqlite3.Connection:
     """A connection that can be used in any thread, and waits up to `timeout` seconds for locks. With `durable`,
     committed data survive a power failure. Raises sqlite3.Error."""
-    database = sqlite3.connect(directory / HISTORY, timeout, isolation_level=isolation, check_same_thread=False)
+    database = sqlite3.connect(directory / HISTORY, timeout=timeout, isolation_level=isolation, check_same_thread=False)
     database.row_factory = sqlite3.Row
     database.execute("PRAGMA trusted_schema = OFF")
     # SQLite commits a transaction by removing its journal, and only EXTRA then syncs the directory. Otherwise, the
