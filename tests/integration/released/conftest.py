@@ -1,6 +1,6 @@
-"""What was promised to users of the first release, tried out with its own code and with what it stored.
+"""What was promised to users of earlier releases, tested with their own code and with what they stored.
 
-METISFL_REQUIRE_HISTORY  1: a clone without that commit is a failure; without it the tests skip and say why
+METISFL_REQUIRE_HISTORY  1: a clone without their commits is a failure; without it the tests skip and say why
 """
 
 from __future__ import annotations
@@ -10,13 +10,22 @@ import os
 import pytest
 
 from tests.integration.controller.conftest import served, settings_of  # noqa: F401 - fixtures
-from tests.integration.released.release import HistoryMissingError, Release, first_release_in
+from tests.integration.released.release import FIRST_RELEASE, SECOND_RELEASE, HistoryMissingError, Release, release_in
 
 
 @pytest.fixture(scope="session")
 def first_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    return _unpacked(FIRST_RELEASE, tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def second_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    return _unpacked(SECOND_RELEASE, tmp_path_factory)
+
+
+def _unpacked(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Release:
     try:
-        return first_release_in(tmp_path_factory.mktemp("first-release"))
+        return release_in(tmp_path_factory.mktemp("release"), commit)
     except HistoryMissingError as error:
         if os.environ.get("METISFL_REQUIRE_HISTORY") == "1":
             pytest.fail(str(error), pytrace=False)

@@ -1,4 +1,4 @@
-"""The code of the first release, as it was committed."""
+"""The code of each release, as it was committed."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 FIRST_RELEASE = "b126b3d832351c72c03bff2d70c0b935fb3f03f1"
+SECOND_RELEASE = "62cb6b30d58b9f6f952169a62e41914ad651014c"
 ROOT = Path(__file__).parents[3]
 _PACKAGES = ("core", "controller_service", "learner_image")
 
@@ -37,14 +38,14 @@ class Release:
         return done.stdout
 
 
-def first_release_in(folder: Path) -> Release:
-    """Unpack it from the history of this repository. Raises HistoryMissingError."""
+def release_in(folder: Path, commit: str) -> Release:
+    """Unpack a release from the history of this repository. Raises HistoryMissingError."""
     packed = subprocess.run(
-        ["git", "archive", FIRST_RELEASE, *_PACKAGES], cwd=ROOT, capture_output=True, timeout=100, check=False
+        ["git", "archive", commit, *_PACKAGES], cwd=ROOT, capture_output=True, timeout=100, check=False
     )
     if packed.returncode != 0:
         raise HistoryMissingError(
-            f"commit {FIRST_RELEASE[:7]} is not here; fetch the whole history: {packed.stderr.decode().strip()}"
+            f"commit {commit[:7]} is not here; fetch the whole history: {packed.stderr.decode().strip()}"
         )
     with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
         archive.extractall(folder, filter="data")

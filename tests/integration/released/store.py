@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 import httpx
 
 from metisfl.api.access import token_headers
-from tests.integration.released.release import ROOT, Release, first_release_in
+from tests.integration.released.release import FIRST_RELEASE, ROOT, Release, release_in
 from tests.waiting import eventually
 
 STORED = Path(__file__).parent / "stored.tar.gz"
@@ -43,7 +43,7 @@ spec:
 
 def main() -> None:
     with TemporaryDirectory() as folder:
-        release = first_release_in(Path(folder) / "release")
+        release = release_in(Path(folder) / "release", FIRST_RELEASE)
         output = Path(folder) / "run"
         _run(release, Path(folder), output)
         with tarfile.open(STORED, "w:gz") as stored:

@@ -1,24 +1,62 @@
-"""Learners of the first release take part in federations of today."""
+"""Learners of earlier releases take part in federations of today."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import sys
 from asyncio.subprocess import PIPE
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import yaml
+from safetensors.numpy import load_file
 
 from tests.integration.released.release import ROOT, Release
+from tests.integration.released.step_learner import STEP
+from tests.integration.released.store_runs import LEARNER, MASKS
 from tests.waiting import until
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 METISFL = (sys.executable, "-m", "metisfl")
 ROUNDS = 3
+
+
+async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Path) -> Path:
+    """Run a federation with TLS, two learners of `release` and one of today. Returns its folder."""
+    document = yaml.safe_load(EXAMPLE.read_text())
+    document["spec"] |= spec
+    document["spec"]["learner"]["parameters"] = {}
+    document["spec"]["learnerGroups"] = [{"name": "now"}, {"name": "before", "external": True, "maxLearners": 2}]
+    document["spec"]["selection"] = {"minLearners": 3}
+    document["spec"]["termination"] = {"maxRounds": ROUNDS}
+    file, output = tmp_path / "federation.yaml", tmp_path / "out"
+    file.write_text(yaml.safe_dump(document))
+    bundle, options = output / "bundles" / "before.yaml", ("--output", str(output), "--no-progress")
+    run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
+    sites = []
+    try:
+        await until(lambda: bundle.exists() or run.returncode is not None, 100)
+        assert bundle.exists(), await run.communicate()
+        for number in range(2):
+            join = ("join", str(bundle), "--state-dir", f"site-{number}")
+            environment = release.environment
+            sites.append(
+                await asyncio.create_subprocess_exec(*METISFL, *join, cwd=tmp_path, env=environment, stderr=PIPE)
+            )
+        ends = await asyncio.wait_for(asyncio.gather(*(site.communicate() for site in sites)), 100)
+        assert [site.returncode for site in sites] == [0, 0], ends
+        out, err = await asyncio.wait_for(run.communicate(), 60)
+    finally:
+        for process in (run, *sites):
+            with suppress(ProcessLookupError):
+                process.kill()
+    assert run.returncode == 0, (out, err)
+    return output
 
 
 @pytest.mark.parametrize(
@@ -37,35 +75,7 @@ ROUNDS = 3
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
 async def test_a_federation_of_both_releases(first_release: Release, spec: dict[str, Any], tmp_path: Path) -> None:
-    """With TLS, from the bundle to the last round: two learners of before, and one of now beside them."""
-    document = yaml.safe_load(EXAMPLE.read_text())
-    document["spec"] |= spec
-    document["spec"]["learner"]["parameters"] = {}
-    document["spec"]["learnerGroups"] = [{"name": "now"}, {"name": "before", "external": True, "maxLearners": 2}]
-    document["spec"]["selection"] = {"minLearners": 3}
-    document["spec"]["termination"] = {"maxRounds": ROUNDS}
-    file, output = tmp_path / "federation.yaml", tmp_path / "out"
-    file.write_text(yaml.safe_dump(document))
-    bundle, options = output / "bundles" / "before.yaml", ("--output", str(output), "--no-progress")
-    run = await asyncio.create_subprocess_exec(*METISFL, "run", str(file), *options, stdout=PIPE, stderr=PIPE)
-    sites = []
-    try:
-        await until(lambda: bundle.exists() or run.returncode is not None, 100)
-        assert bundle.exists(), await run.communicate()
-        for number in range(2):
-            join = ("join", str(bundle), "--state-dir", f"site-{number}")
-            environment = first_release.environment
-            sites.append(
-                await asyncio.create_subprocess_exec(*METISFL, *join, cwd=tmp_path, env=environment, stderr=PIPE)
-            )
-        ends = await asyncio.wait_for(asyncio.gather(*(site.communicate() for site in sites)), 100)
-        assert [site.returncode for site in sites] == [0, 0], ends
-        out, err = await asyncio.wait_for(run.communicate(), 60)
-    finally:
-        for process in (run, *sites):
-            with suppress(ProcessLookupError):
-                process.kill()
-    assert run.returncode == 0, (out, err)
+    output = await run_with_sites_of(first_release, spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
@@ -74,3 +84,15 @@ async def test_a_federation_of_both_releases(first_release: Release, spec: dict[
         assert set(contributions.values()) == {ROUNDS}
     (accuracy,) = [metric["value"] for metric in federation["metrics"] if metric["name"] == "accuracy"]
     assert accuracy > 0.9
+
+
+@pytest.mark.parametrize("spec", [MASKS, pytest.param({}, marks=pytest.mark.slow)], ids=["masks", "no masks"])
+async def test_learners_of_the_second_release_contribute_to_the_right_mean(
+    second_release: Release, spec: dict[str, Any], tmp_path: Path
+) -> None:
+    shutil.copy(LEARNER, tmp_path)
+    spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
+    model = load_file(await run_with_sites_of(second_release, spec, tmp_path) / "model.safetensors")
+    np.testing.assert_array_equal(model["step"], STEP)
+    # The factors of now-0, before-0 and before-1.
+    np.testing.assert_allclose(model["w"], ROUNDS * np.mean([1, 1, 2]) * STEP, atol=1e-4)

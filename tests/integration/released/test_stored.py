@@ -115,7 +115,7 @@ def test_its_bundles_are_read(first_release: Release, tmp_path: Path, tls: bool)
 import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from metisfl.sites.bundle import BundleSpec, BundleTls, make_bundle, write_bundle
+from metisfl.bundle import BundleSpec, BundleTls, make_bundle, write_bundle
 from metisfl.tls.authority import make_root
 from metisfl.tls.pem import certificates_pem, key_pem
 root = make_root("uid", timedelta(days=1), datetime.now(UTC))
