@@ -78,9 +78,11 @@ class Versions:
         try:
             committed.take_layout(layout, unsent)
             frozen, allocate = committed.store.frozen, committed.allocate
-            model, unsent = await committed.in_store(
+            model, unsent, skipped = await committed.in_store(
                 lambda: read_given_model(file, layout, unsent, ties, allocate, frozen)
             )
+            if skipped:
+                committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
             committed.take_layout(layout, unsent)
             await self._commit_initial(layout, model, unsent, "")
         except ValueError as error:  # also CodecError and LayoutError

@@ -2,58 +2,82 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.wire.layout import Buffer, Layout, is_float
-from metisfl.wire.tensor_files import mapped, pieces
+from metisfl.wire.layout import Buffer, Layout, TensorSpec, is_float
+from metisfl.wire.limits import MAX_TENSOR_NAME
+from metisfl.wire.tensor_files import mapped, pieces, read_header
 from metisfl.wire.unsent import FrozenTensors, UnsentTensors
 from metisfl_controller.state.models import Allocate, write_tensors
 
-MAX_PROBLEMS = 5
+MAX_PROBLEMS = 3
+"""How many problems of each kind a message lists."""
+
+
+class GivenModel(NamedTuple):
+    model: Buffer
+    unsent: UnsentTensors
+    skipped: str
+    """Says which of the file's tensors the learners' model does not have; empty if there are none."""
 
 
 def read_given_model(
     file: BinaryIO, layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str], allocate: Allocate, frozen: Path
-) -> tuple[Buffer, UnsentTensors]:
+) -> GivenModel:
     """The tensors of `layout` as a flat buffer, and `unsent` with the values in this file, whose frozen tensors are
     written to `frozen`. `ties`: from additional names to the names of tensors; the file may contain either. Raises
     ValueError, which names the tensors that do not match, and OSError."""
+    expected = unsent.whole(layout)
     try:
-        arrays = mapped(file)
+        arrays = mapped(file, only={*expected, *ties})
+        surplus = [
+            f"tensor {name[:MAX_TENSOR_NAME]!r} is not part of the learners' model"
+            for name in read_header(file).locations
+            if name not in arrays
+        ]
     except (ValueError, TypeError) as error:
         raise ValueError(f"this is no safetensors file that models can come from: {error}") from error
     for name, first in ties.items():
         if name in arrays:
             arrays.setdefault(first, arrays[name])
     arrays |= {name: arrays[first] for name, first in ties.items() if first in arrays and name not in arrays}
-    if problems := _problems(arrays, layout, unsent):
-        more = len(problems) - MAX_PROBLEMS
-        raise ValueError("; ".join([*problems[:MAX_PROBLEMS], *([f"and {more} more"] if more > 0 else [])]))
+    missing = [f"tensor '{name}' is missing" for name in expected if name not in arrays]
+    different = _differences(arrays, expected)
+    if missing or different:
+        # A surplus tensor may be a missing one under another name.
+        raise ValueError("; ".join(_listed(problems) for problems in (missing, surplus, different) if problems))
     if unsent.frozen is not None:
         tensors = {tensor.name: arrays[tensor.name] for tensor in unsent.frozen.layout.tensors}
         sha256, nbytes = write_tensors(frozen, tensors, {})
         unsent = replace(unsent, frozen=FrozenTensors(unsent.frozen.layout, sha256, nbytes))
     model = layout.pack({tensor.name: arrays[tensor.name] for tensor in layout.tensors}, allocate(layout.nbytes))
-    return model, unsent
+    return GivenModel(model, unsent, _listed(surplus))
 
 
 def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, allocate: Allocate) -> Buffer:
-    """The tensors of `layout` alone, without those that are frozen. Raises as `read_given_model` does."""
+    """The tensors of `layout` alone, without those that are frozen. Raises as `read_given_model` does, and also
+    for surplus tensors: the file is the parent's model, which must be the same as the group's."""
     ties = unsent.tied_to(tensor.name for tensor in layout.tensors)
-    return read_given_model(file, layout, UnsentTensors(ties=ties), ties, allocate, Path())[0]
+    given = read_given_model(file, layout, UnsentTensors(ties=ties), ties, allocate, Path())
+    if given.skipped:
+        raise ValueError(given.skipped)
+    return given.model
 
 
-def _problems(arrays: Mapping[str, NDArray[Any]], layout: Layout, unsent: UnsentTensors) -> list[str]:
-    """How the file differs from the learners' model, with one line for each tensor."""
-    expected = unsent.whole(layout)
-    problems = [f"tensor '{name}' is missing" for name in expected if name not in arrays]
-    problems += [f"tensor '{name}' is not part of the learners' model" for name in arrays if name not in expected]
+def _listed(problems: Sequence[str]) -> str:
+    more = len(problems) - MAX_PROBLEMS
+    return "; ".join([*problems[:MAX_PROBLEMS], *([f"and {more} more"] if more > 0 else [])])
+
+
+def _differences(arrays: Mapping[str, NDArray[Any]], expected: Mapping[str, TensorSpec]) -> list[str]:
+    """One line for each tensor of the file that has another shape or dtype than expected, or is not finite."""
+    problems = []
     for name, tensor in expected.items():
         found = arrays.get(name)
         if found is None:

@@ -28,5 +28,7 @@ class WarningReason(StrEnum):
     """Secure aggregation: a learner sent a wrong share, which was left out."""
     SETTINGS_CHANGED = "SettingsChanged"
     """Fixed fields differ from those of the archive or claim that is continued, or changed before version 0."""
+    TENSORS_SKIPPED = "TensorsSkipped"
+    """The file of spec.initialModel has tensors that the learners' model does not have."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""

@@ -110,6 +110,20 @@ async def test_a_file_in_which_tied_tensors_are_once(tmp_path: Path) -> None:
     assert_equal(published, expected | {"output.weight": expected["embedding.weight"]})
 
 
+async def test_surplus_tensors_are_skipped_with_a_warning(tmp_path: Path) -> None:
+    """Files on Hugging Face often have buffers of older versions of Transformers."""
+    surplus = {"position_ids": torch.arange(4), "scale": torch.zeros(2, dtype=torch.float8_e4m3fn)}
+    state = Network(seed=7).state_dict()
+    save_file(state | surplus, tmp_path / "given.safetensors")
+    initial = {"from": "File", "file": str(tmp_path / "given.safetensors")}
+    published, _ = await run(tmp_path / "run", Still, rounds=1, initialModel=initial)
+    assert published.keys() == state.keys()
+    assert_equal(published, {name: tensor.numpy() for name, tensor in state.items()})
+    status = await outcome(tmp_path / "again", Site, initial)
+    (message,) = [each["message"] for each in status["warnings"] if each["reason"] == "TensorsSkipped"]
+    assert all(name in message for name in surplus)
+
+
 async def test_a_download_that_breaks_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("metisfl_controller.transfers.resumed_download.BACKOFF", Backoff(0.01, 0.01))
     expected = saved(tmp_path / "given.safetensors", Network(seed=7))
