@@ -83,9 +83,12 @@ def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None
 
 
 def _loses_masks(stored: FixedValues, federation: Federation) -> bool:
-    privacy = stored.get("privacy")
-    had_masks = isinstance(privacy, dict) and privacy.get("secureAggregation") is not None
-    return had_masks and federation.spec.secure_aggregation is None
+    return _has_masks(stored) and not _has_masks(fixed_values(federation))
+
+
+def _has_masks(values: FixedValues) -> bool:
+    privacy = values.get("privacy")
+    return isinstance(privacy, dict) and privacy.get("secureAggregation") is not None
 
 
 def _values_at(value: Any, rest: tuple[str, ...], path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
