@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from metisfl.host.extras import lacking
+from metisfl.host.extras import how_to_install, lacking
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
 _NAME = "my-federation"
@@ -51,8 +51,8 @@ def new(folder: Path, framework: str) -> None:
     except OSError as error:
         raise click.ClickException(f"cannot write to {folder}: {error.strerror or error}") from error
     click.echo(f"wrote {', '.join(texts)} to {folder}; next:")
-    if problem := lacking(framework, framework):
-        click.echo(problem.partition("\n")[2])
+    if lacking(framework, framework):
+        click.echo(f"  {how_to_install(framework)}")
     file = shlex.quote(str(folder / "federation.yaml"))
     click.echo(f"  metisfl check {file}    # trains on one batch")
     click.echo(f"  metisfl run {file}      # trains the model")
