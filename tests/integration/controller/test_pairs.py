@@ -1,24 +1,30 @@
-"""Every protocol with every aggregation rule: what is compatible completes, what is not is refused with the reason."""
+"""Every protocol with every aggregation rule: a pair gives the documented models, or is refused with the reason."""
 
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import Awaitable, Callable
+from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from itertools import product
+from pathlib import Path
 from typing import Any, TypeVar
 
 import grpc
 import grpc.aio
 import numpy as np
 import pytest
+from safetensors.numpy import load
 
 from metisfl.api import FederationState
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.aggregation import AggregationRule
 from metisfl.spec.server_optimizer import ServerOptimizerType
-from tests.integration.controller.conftest import WAIT_SECONDS, Player, federation
+from tests import formulas
+from tests.integration.controller.conftest import WAIT_SECONDS, Arrays, Player, federation
 
 T = TypeVar("T")
 
@@ -86,8 +92,12 @@ async def persistently(attempt: Callable[[], Awaitable[T]]) -> T:
                     raise
 
 
-async def work(player: Player) -> None:
-    """Do what is asked until told to stop."""
+def flat(model: Arrays) -> np.ndarray:
+    return model["w"].ravel().astype(np.float64)
+
+
+async def work(player: Player, updates: dict[str, formulas.Update]) -> None:
+    """Do what is asked until told to stop. Adds the result of each training to `updates`, by task id."""
     rng = np.random.default_rng(player.ordinal)
     while True:
         task = await player.receive()
@@ -101,6 +111,10 @@ async def work(player: Player) -> None:
                 change = rng.standard_normal(model["w"].shape).astype(np.float32)
                 report = pb.TrainingReport(examples=10 + player.ordinal, batches=1 + player.ordinal, seconds=0.01)
                 trained = {**model, "w": model["w"] + change}
+                base = flat(model)
+                updates[task.task_id] = formulas.Update(
+                    player.id, base, flat(trained) - base, report.examples, report.batches
+                )
                 await persistently(partial(player.upload, task, trained, report=report))
             case pb.TASK_KIND_EVALUATE:
                 await persistently(partial(player.model, task.model_version))
@@ -113,18 +127,29 @@ async def work(player: Player) -> None:
     ("protocol", "rule"),
     [pair if pair in DIAGONAL else pytest.param(*pair, marks=pytest.mark.slow) for pair in COMPATIBLE],
 )
-async def test_compatible_pairs_complete(served: Callable[..., Any], protocol: str, rule: str) -> None:
+async def test_compatible_pairs_give_the_documented_models(
+    served: Callable[..., Any], protocol: str, rule: str, tmp_path: Path
+) -> None:
+    updates: dict[str, formulas.Update] = {}
     async with served(**spec_of(protocol, rule)) as table:
         players = [table.player(f"a-{number}") for number in range(LEARNERS)]
         for player in players:
             await player.enter()
         async with asyncio.TaskGroup() as group:
             for player in players:
-                group.create_task(work(player))
+                group.create_task(work(player, updates))
         status = await table.status()
         assert (status["state"], status["committedRounds"]) == (FederationState.COMPLETE, ROUNDS)
-        model = (await table.get("/v1/models/latest")).content
-        assert len(model) > 0
+        models = [flat(load((await table.get(f"/v1/models/{version}")).content)) for version in range(ROUNDS + 1)]
+    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as history:
+        tasks = history.execute("SELECT id, version FROM tasks").fetchall()
+    aggregation = formulas.Aggregation(spec_of(protocol, rule))
+    for version in range(1, ROUNDS + 1):
+        bases = {task: int(task.split("/")[3]) for task, counted_in in tasks if counted_in == version}
+        assert len(bases) == {"Asynchronous": 1, "Asynchronous, buffered": 3}.get(protocol, LEARNERS)
+        counted = [replace(updates[task], staleness=version - 1 - base) for task, base in bases.items()]
+        np.testing.assert_array_equal([update.base for update in counted], [models[base] for base in bases.values()])
+        np.testing.assert_allclose(models[version], aggregation.next_model(models[version - 1], counted), atol=2e-6)
 
 
 @pytest.mark.parametrize(("protocol", "rule"), [pair for pair in PAIRS if pair not in COMPATIBLE])
