@@ -6,7 +6,7 @@ import asyncio
 import json
 import signal
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import Any
 
 import httpx
 
+from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
 from metisfl.local.folder.certificates import CertificateFolder
 from metisfl_controller.__main__ import main as run_controller
 from tests.faults.disk import Disk
@@ -66,6 +67,10 @@ class RunningFederation:
     document: dict[str, Any] = field(default_factory=dict)
     shown: dict[int, str] = field(default_factory=dict)
     """SHA-256 of each version that the controller has shown as committed."""
+    deaths: list[list[int]] = field(default_factory=list)
+    """For each time that the controller died: the number of entries in each journal."""
+    group: RunningFederation | None = None
+    """The federation behind the first learner, if that is an aggregator."""
     _endpoints: dict[str, str] = field(default_factory=dict)
     _started: list[Process] = field(default_factory=list)
     _observing: asyncio.Task[None] | None = None
@@ -141,30 +146,42 @@ class RunningFederation:
     # ---- life
 
     async def prepare(self) -> None:
+        group = self.scenario.spec["learnerGroups"][0]["name"]
         certificates = CertificateFolder(self.folder / "tls")
         if self.scenario.tls:
-            certificates.prepare(UID, ["site"], datetime.now(UTC))
+            certificates.prepare(UID, [group], datetime.now(UTC))
         entrypoint = "tests.faults.learner:FaultLearner"
         parameters = {"size": str(self.scenario.size), "pace": str(self.scenario.pace)}
         learner = {"entrypoint": entrypoint, "parameters": parameters}
         (self.folder / "federation.json").write_text(json.dumps(federation(learner=learner, **self.scenario.spec)))
         for ordinal in range(self.scenario.learners):
-            name = f"site-{ordinal}"
+            name = f"{group}-{ordinal}"
             link, journal = Link(self._address), Journal(self.folder / f"{name}.jsonl")
             await link.start()
             environment = {
                 "METISFL_CONTROLLER": link.address,
                 "METISFL_ENTRYPOINT": entrypoint,
-                "METISFL_LEARNER_GROUP": "site",
+                "METISFL_LEARNER_GROUP": group,
                 "METISFL_LEARNER_ORDINAL": str(ordinal),
                 "METISFL_STATE_DIR": str(self.folder / name),
                 "METISFL_LOG_LEVEL": "DEBUG",
                 "no_proxy": "127.0.0.1",
                 JOURNAL: str(journal.path),
-                **({"METISFL_TLS_DIR": str(certificates.learners("site"))} if self.scenario.tls else {}),
+                **({"METISFL_TLS_DIR": str(certificates.learners(group))} if self.scenario.tls else {}),
             }
             self.sites.append(Site(name, link, journal, environment))
         self._observing = asyncio.create_task(self._observe())
+
+    def attach(self, group: RunningFederation) -> None:
+        """Make the first learner the aggregator of this group, before it is started."""
+        self.group = group
+        (group.folder / "api-token").write_text("unused")
+        (self.folder / self.sites[0].name).mkdir()
+        self.sites[0].environment |= {
+            "METISFL_ENTRYPOINT": AGGREGATOR_ENTRYPOINT,
+            "METISFL_ENDPOINT_FILE": str(group.folder / "endpoints.json"),
+            "METISFL_API_TOKEN_FILE": str(group.folder / "api-token"),
+        }
 
     async def close(self) -> None:
         """Nothing is left running."""
@@ -201,19 +218,19 @@ async def running(
 ) -> AsyncIterator[RunningFederation]:
     """All processes of a scenario. With a proxy, every learner dials that, and it the first learner's link. `options`
     are of `RunningFederation`."""
-    disk = Disk(folder) if scenario.needs_disk else None
-    running = RunningFederation(scenario, folder, disk, **options)
-    try:
-        await running.prepare()
-        await running.start_controller()
+    async with AsyncExitStack() as stack:
+        disk = stack.enter_context(closing(Disk(folder))) if scenario.needs_disk else None
+        started = RunningFederation(scenario, folder, disk, **options)
+        stack.push_async_callback(started.close)
+        await started.prepare()
+        await started.start_controller()
+        if scenario.group is not None:
+            (folder / "group").mkdir()
+            started.attach(await stack.enter_async_context(running(scenario.group, folder / "group")))
         if proxy is not None:
-            address = proxy(running.sites[0].link.address)
-            for site in running.sites:
+            address = proxy(started.sites[0].link.address)
+            for site in started.sites:
                 site.environment["METISFL_CONTROLLER"] = address
-        for site in running.sites:
-            running.start_learner(site)
-        yield running
-    finally:
-        await running.close()
-        if disk is not None:
-            disk.close()
+        for site in started.sites:
+            started.start_learner(site)
+        yield started

@@ -56,6 +56,7 @@ class Entry:
     event: str
     task: str
     process: int
+    round: int = 0
     seed: int = 0
     examples: int = 0
     batches: int = 0
@@ -98,7 +99,7 @@ class _JournalledTracker(TaskTracker):
 
     def receive(self, task: pb.Task) -> list[Action]:
         if task.kind == pb.TASK_KIND_TRAIN:
-            self.journal.write("asked", task.task_id, seed=task.training.seed)
+            self.journal.write("asked", task.task_id, round=task.round, seed=task.training.seed)
         if task.continues in self.held:
             report = self.held[task.continues].report
             self.journal.write("trained", task.task_id, examples=report.examples, batches=report.batches)

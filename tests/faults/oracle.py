@@ -1,8 +1,8 @@
 """Recomputes every committed version in float64, from the history's own list of tasks and the learners' journals.
 
-Reads the state directory with sqlite3 and safetensors alone. The formulas are those of docs/aggregation.md,
-docs/protocols.md and docs/codecs.md. Each version is computed from the file of the one before, which was checked
-before it; so nothing but float32's rounding of one step is between the two.
+Reads the state directory with sqlite3 and safetensors alone. The formulas are in `tests.formulas`. Each version is
+computed from the file of the one before, so the two may differ only by the float32 rounding of one step. An aggregator's
+update must be a version of its group, which is recomputed in the same way.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 
-import ml_dtypes
 import numpy as np
 from safetensors.numpy import load_file
 
+from tests import formulas
 from tests.faults.learner import Entry
-from tests.faults.scenario import Scenario
+from tests.faults.scenario import AGGREGATOR, Scenario
 from tests.faults.training import initial, work
 
 ROUNDINGS = 4
@@ -38,6 +38,7 @@ class Part:
 
     learner: str
     base: int
+    """The version of the root that it was trained from, also within a group."""
     seed: int
     examples: int
     batches: int
@@ -56,22 +57,58 @@ class Record:
     """For each time that the controller died: how many entries each journal had."""
     shown: dict[int, str]
     """SHA-256 of the versions that the controller has shown as committed."""
+    group: Record | None = None
+
+
+@dataclass(frozen=True)
+class _History:
+    """Models and their parts by version, and versions by task."""
+
+    models: dict[int, np.ndarray]
+    parts: dict[int, list[Part]]
+    counted: dict[str, int]
 
 
 def recompute(record: Record) -> int:
     """The number of versions that were recomputed. Raises OracleError."""
-    scenario, state = record.scenario, record.state
+    scenario, history, group = record.scenario, _read(record), record.group and _read(record.group)
+    if len(history.models) != scenario.versions + 1:
+        raise OracleError(f"the versions are {list(history.models)}, expected 0 to {scenario.versions}")
+    _counted_once(scenario, history.parts)
+    _selection_is_kept(scenario, history.parts)
+    _accepted_is_kept(record, history.counted)
+    if not np.array_equal(history.models[0], initial(scenario.size)):
+        raise OracleError("version 0 is not the learners' initial model")
+    codec, aggregation = scenario.spec["transport"]["codec"], formulas.Aggregation(scenario.spec)
+    received = {version: formulas.encoded(model, codec) for version, model in history.models.items()}
+
+    def update(part: Part, version: int) -> formulas.Update:
+        base = received[part.base]
+        if group and part.learner == AGGREGATOR:
+            change = formulas.encoded(_model_of_group(group, part, base) - base, codec)
+        else:
+            change = _change(part, base.size)
+        return formulas.Update(part.learner, base, change, part.examples, part.batches, version - 1 - part.base)
+
+    for version in range(1, scenario.versions + 1):
+        parts = history.parts[version]
+        expected = aggregation.next_model(received[version - 1], [update(part, version) for part in parts])
+        _same(version, history.models[version], expected, parts)
+    return scenario.versions
+
+
+def _read(record: Record) -> _History:
     trained = _trained(record.journals)
-    with closing(sqlite3.connect(state / "history.sqlite")) as history:
+    with closing(sqlite3.connect(record.state / "history.sqlite")) as history:
         rows = history.execute("SELECT version, file, sha256 FROM versions ORDER BY version").fetchall()
         tasks = history.execute("SELECT version, id FROM tasks ORDER BY id").fetchall()
-    if [row[0] for row in rows] != list(range(scenario.versions + 1)):
-        raise OracleError(f"versions have gaps: {[row[0] for row in rows]}, expected 0 to {scenario.versions}")
+    if [row[0] for row in rows] != list(range(len(rows))):
+        raise OracleError(f"versions have gaps: {[row[0] for row in rows]}")
     if lost := [version for version, sha256 in record.shown.items() if rows[version][2] != sha256]:
         raise OracleError(f"versions {lost} were committed, and are others now")
     models = {}
     for version, file, sha256 in rows:
-        path = state / "models" / file
+        path = record.state / "models" / file
         if hashlib.sha256(path.read_bytes()).hexdigest() != sha256:
             raise OracleError(f"{file} is not the file that was committed")
         models[version] = load_file(path)["w"]
@@ -80,24 +117,17 @@ def recompute(record: Record) -> int:
         if task not in trained:
             raise OracleError(f"task {task} is in version {version}, and no learner has trained it")
         parts[version].append(trained[task])
-    _counted_once(scenario, parts)
-    _accepted_is_kept(record, {task: version for version, task in tasks})
-    if not np.array_equal(models[0], initial(scenario.size)):
-        raise OracleError("version 0 is not the learners' initial model")
-    formula = _Formula(scenario, models)
-    for version in range(1, len(models)):
-        _same(version, models[version], formula.next_model(version, parts[version]), parts[version])
-    return len(models) - 1
+    return _History(models, parts, {task: version for version, task in tasks})
 
 
 def _trained(journals: Iterable[Sequence[Entry]]) -> dict[str, Part]:
     """By the id of the task."""
     entries = [entry for journal in journals for entry in journal]
-    seeds = {entry.task: entry.seed for entry in entries if entry.event == "asked"}
+    asked = {entry.task: entry for entry in entries if entry.event == "asked"}
     return {
-        entry.task: Part(entry.learner, entry.base, seeds[entry.task], entry.examples, entry.batches)
+        entry.task: Part(entry.learner, task.round - 1, task.seed, entry.examples, entry.batches)
         for entry in entries
-        if entry.event == "trained" and entry.task in seeds
+        if entry.event == "trained" and (task := asked.get(entry.task))
     }
 
 
@@ -111,6 +141,16 @@ def _counted_once(scenario: Scenario, parts: dict[int, list[Part]]) -> None:
             raise OracleError(f"version {version} is made of nothing")
         if not scenario.protocol.startswith("Asynchronous") and len(set(learners)) < len(learners):
             raise OracleError(f"version {version} has two updates of one learner: {learners}")
+
+
+def _selection_is_kept(scenario: Scenario, parts: dict[int, list[Part]]) -> None:
+    """With replacements for lost learners, a round still has no more updates of its own than it selected."""
+    if scenario.selected is None:
+        return
+    for version, of_version in parts.items():
+        learners = [part.learner for part in of_version if part.base == version - 1]
+        if len(learners) > scenario.selected:
+            raise OracleError(f"version {version} has updates of {learners}, but {scenario.selected} are selected")
 
 
 def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
@@ -150,69 +190,21 @@ def _same(version: int, committed: np.ndarray, expected: np.ndarray, parts: Sequ
         )
 
 
-@dataclass
-class _Formula:
-    """`next_model` has to be asked for version after version: some rules remember."""
-
-    scenario: Scenario
-    models: dict[int, np.ndarray]
-    _last: dict[str, tuple[float, np.ndarray]] = field(default_factory=dict)
-    """FedRec: each learner's last weight and model."""
-    _momentum: np.ndarray | float = 0.0
-
-    def next_model(self, version: int, parts: Sequence[Part]) -> np.ndarray:
-        spec = self.scenario.spec
-        x = self._received(version - 1)
-        changes = [self._change(part) for part in parts]
-        weights = np.array([part.examples for part in parts], np.float64)
-        if self.scenario.protocol.startswith("Asynchronous"):
-            return self._mixed(x, version, parts, weights, changes)
-        trained = [self._received(part.base) + change for part, change in zip(parts, changes, strict=True)]
-        match spec["aggregation"]["rule"]:
-            case "FedNova":
-                steps = np.array([part.batches for part in parts], np.float64)
-                effective = (weights * steps).sum() / weights.sum()
-                return x + effective * _mean(weights, [c / t for c, t in zip(changes, steps, strict=True)])
-            case "FedRec":
-                self._last |= {p.learner: (w, m) for p, w, m in zip(parts, weights, trained, strict=True)}
-                return _mean(*zip(*self._last.values(), strict=True))
-            case "Median":
-                return np.median(trained, axis=0)
-        mean = _mean(weights, trained)
-        if "serverOptimizer" in spec["aggregation"]:
-            self._momentum = 0.5 * self._momentum + (mean - x)
-            return x + self._momentum
-        return mean
-
-    def _mixed(
-        self, x: np.ndarray, version: int, parts: Sequence[Part], weights: np.ndarray, changes: list[np.ndarray]
-    ) -> np.ndarray:
-        """FedAsync and FedBuff."""
-        scales = [0.75 * (version - part.base) ** -0.5 for part in parts]  # (1 + staleness) ^ -exponent
-        if self.scenario.protocol == "Asynchronous":
-            return (1 - scales[0]) * x + scales[0] * (self._received(parts[0].base) + changes[0])
-        return x + _mean(weights, [scale * change for scale, change in zip(scales, changes, strict=True)])
-
-    def _change(self, part: Part) -> np.ndarray:
-        done = work(part.learner, part.base, part.seed, self.scenario.size)
-        if done.examples != part.examples:
-            raise OracleError(f"{part} reports another weight than {done.examples}")
-        return done.change.astype(np.float64)
-
-    def _received(self, version: int) -> np.ndarray:
-        """A version after the download's codec, as learners train from it, and as updates are added to it."""
-        model = self.models[version]
-        match self.scenario.spec["transport"]["codec"]:
-            case "BFloat16":
-                model = model.astype(ml_dtypes.bfloat16)
-            case "Float16":
-                model = model.astype(np.float16)
-            case "Int8":
-                blocks = np.pad(model, (0, -model.size % 64)).reshape(-1, 64)
-                scales = np.abs(blocks).max(axis=1, keepdims=True) / np.float32(127)
-                model = (np.rint(blocks / scales) * scales).reshape(-1)[: model.size]
-        return model.astype(np.float64)
+def _change(part: Part, size: int) -> np.ndarray:
+    done = work(part.learner, part.base, part.seed, size)
+    if done.examples != part.examples:
+        raise OracleError(f"{part} reports another weight than {done.examples}")
+    return done.change.astype(np.float64)
 
 
-def _mean(weights: Sequence[float], values: Sequence[np.ndarray]) -> np.ndarray:
-    return sum(w * value for w, value in zip(weights, values, strict=True)) / sum(weights)
+def _model_of_group(group: _History, sent: Part, base: np.ndarray) -> np.ndarray:
+    """The version that the group made for this task of its aggregator, after checking it."""
+    for version, parts in reversed(group.parts.items()):
+        examples = [part.examples for part in parts]
+        if {(part.base, part.seed) for part in parts} == {(sent.base, sent.seed)} and sum(examples) == sent.examples:
+            if len({part.learner for part in parts}) < len(parts):
+                raise OracleError(f"version {version} of the group has two updates of one learner: {parts}")
+            mean = np.average([_change(part, base.size) for part in parts], axis=0, weights=examples)
+            _same(version, group.models[version], base + mean, parts)
+            return group.models[version]
+    raise OracleError(f"the aggregator sent {sent}, and its group has made no such version")

@@ -20,25 +20,31 @@ SHORT_SECONDS = 0.2
 
 async def play(scenario: Scenario, folder: Path, proxy: Proxy | None = None) -> int:
     """The number of versions that were made and are right. Raises AssertionError when anything is wrong."""
-    deaths: list[list[int]] = []
     async with running(scenario, folder, proxy) as federation:
         for fault in scenario.faults:
-            await federation.until(await _moment(federation, fault), f"the moment of: {fault}")
-            await _inflict(federation, fault, deaths)
-        await federation.until(lambda: federation.final, "the federation's end")
-        if federation.document["state"] != "Complete":
-            raise FederationError(f"it ended as {federation.document['state']}: {federation.document['message']}")
-        sites = federation.sites
-        await federation.until(lambda: all(site.process.exit_status == 0 for site in sites), "the learners ended")
-        await federation.end_controller()
-        journals = [site.journal.read() for site in sites]
-        return recompute(Record(scenario, federation.state, journals, deaths, federation.shown))
+            target = federation.group if fault.in_group else federation
+            await target.until(await _moment(target, fault), f"the moment of: {fault}")
+            await _inflict(target, fault)
+        return recompute(await _finish(federation))
+
+
+async def _finish(federation: RunningFederation) -> Record:
+    """Waits until a federation and its group are complete and their processes have ended."""
+    await federation.until(lambda: federation.final, f"the end of the federation in {federation.folder}")
+    if federation.document["state"] != "Complete":
+        raise FederationError(f"it ended as {federation.document['state']}: {federation.document['message']}")
+    sites = federation.sites
+    await federation.until(lambda: all(site.process.exit_status == 0 for site in sites), "the learners ended")
+    await federation.end_controller()
+    group = federation.group and await _finish(federation.group)
+    journals = [site.journal.read() for site in sites]
+    return Record(federation.scenario, federation.state, journals, federation.deaths, federation.shown, group)
 
 
 async def _moment(federation: RunningFederation, fault: Fault) -> Callable[[], bool]:
     """Whether it has come, or is past."""
     site, base = federation.sites[fault.learner], fault.version - 1
-    await federation.until(lambda: federation.made(base), f"version {base}")
+    await federation.until(lambda: federation.made(base) or federation.final, f"version {base}")
     up, down = site.link.up, site.link.down
     amount = int(fault.share * federation.scenario.transfer_bytes)
 
@@ -54,11 +60,10 @@ async def _moment(federation: RunningFederation, fault: Fault) -> Callable[[], b
         Moment.UPLOADING: lambda: site.link.up - up >= amount,
         Moment.DOWNLOADING: lambda: site.link.down - down >= amount,
     }
-    return lambda: conditions[fault.moment]() or federation.made(fault.version + 1)
+    return lambda: conditions[fault.moment]() or federation.made(fault.version + 1) or federation.final
 
 
-async def _inflict(federation: RunningFederation, fault: Fault, deaths: list[list[int]]) -> None:
-    """`deaths` gets what every journal had when the controller died, as a number of entries."""
+async def _inflict(federation: RunningFederation, fault: Fault) -> None:
     site = federation.sites[fault.learner]
     match fault.kind:
         case Kind.KILL_CONTROLLER:
@@ -83,7 +88,7 @@ async def _inflict(federation: RunningFederation, fault: Fault, deaths: list[lis
             await _last(federation, fault, site)
             site.link.resume()
     if fault.kind.ends_controller:
-        deaths.append([len(site.journal.read()) for site in federation.sites])
+        federation.deaths.append([len(site.journal.read()) for site in federation.sites])
         await federation.start_controller()
 
 

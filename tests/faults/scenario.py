@@ -1,11 +1,12 @@
 """From a seed to a federation and the faults that it meets. Pure: the same seed is the same scenario for ever.
 
-64 seeds in a row have every kind of fault with every protocol, with and without TLS; all else is drawn.
+64 seeds in a row have every kind of fault with every protocol, with and without TLS; all else is drawn. Seeds from
+200 on also draw a selection, and whether the first learner is an aggregator.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from random import Random
 from typing import Any
@@ -59,9 +60,12 @@ class Fault:
     """Of a model's bytes, for moments that count them."""
     long: bool
     """Lasts until the controller has noticed, where it could also pass unnoticed."""
+    in_group: bool = False
+    """Controller, learner and version are those of the aggregator's group."""
 
     def __str__(self) -> str:
-        return f"{self.kind} when {self.moment} (learner {self.learner}, version {self.version})"
+        where = "in the group: " if self.in_group else ""
+        return f"{where}{self.kind} when {self.moment} (learner {self.learner}, version {self.version})"
 
 
 @dataclass(frozen=True)
@@ -77,6 +81,10 @@ class Scenario:
     faults: tuple[Fault, ...] = ()
     pace: float = 1.0
     """By how much learners take longer than they do in the seeds' scenarios."""
+    group: Scenario | None = None
+    """The federation behind the first learner, if that is an aggregator."""
+    selected: int | None = None
+    """Number of learners that the selection asks for; None for all."""
 
     @property
     def versions(self) -> int:
@@ -95,7 +103,9 @@ class Scenario:
     def __str__(self) -> str:
         rule, codec = self.spec["aggregation"]["rule"], self.spec["transport"]["codec"]
         head = f"seed {self.seed}: {self.protocol}, {rule}, {codec}, {self.learners} learners, {self.size} elements"
-        return "\n  ".join([head + (", TLS" if self.tls else ""), *map(str, self.faults)])
+        selection = self.selected and f"{self.spec['selection']['type']} selects {self.selected}"
+        features = filter(None, [head, self.tls and "TLS", selection, self.group and "an aggregator"])
+        return "\n  ".join([", ".join(features), *map(str, self.faults)])
 
 
 PROTOCOLS = ("Synchronous", "SemiSynchronous", "Asynchronous", "Asynchronous, buffered")
@@ -109,9 +119,69 @@ RULES = (
     {"rule": "Median"},
     {"rule": "FedAvg", "serverOptimizer": {"type": "Momentum", "momentum": "0.5"}},
 )
+PLAIN_SEEDS = 200
+"""Seeds below this have neither a selection nor an aggregator."""
+AGGREGATOR = "site-0"
 
 
 def scenario(seed: int) -> Scenario:
+    drawn = _plain(seed)
+    if seed < PLAIN_SEEDS:
+        return drawn
+    random = Random(f"topology {seed}")
+    if not drawn.protocol.startswith("Asynchronous") and random.random() < 0.8:
+        drawn = _with_selection(drawn, random)
+    takes_means = drawn.spec["aggregation"]["rule"] in ("FedAvg", "FedStride", "FedRec")
+    if takes_means and drawn.protocol != "SemiSynchronous" and random.random() < 0.8:
+        drawn = _with_aggregator(drawn, random)
+    return drawn
+
+
+def _with_selection(plain: Scenario, random: Random) -> Scenario:
+    """Adds two learners, so that there are more candidates than a lost learner needs replacements."""
+    selected, learners = plain.learners, plain.learners + 2
+    selection = random.choice(
+        [
+            {"type": "Random", "random": {"fraction": f"{(selected - 0.5) / learners:.2f}", "seed": plain.seed}},
+            {"type": "RoundRobin", "roundRobin": {"learners": selected}},
+            {
+                "type": "PowerOfChoice",
+                "powerOfChoice": {"learners": selected, "candidates": learners, "metric": "mean"},
+            },
+            {"type": "PerGroup", "perGroup": {"learners": selected}},
+        ]
+    )
+    spec = plain.spec | {"learnerGroups": [{"name": "site", "replicas": learners}], "selection": selection}
+    return replace(plain, spec=spec, learners=learners, selected=selected)
+
+
+def _with_aggregator(plain: Scenario, random: Random) -> Scenario:
+    """Makes the first learner an aggregator of two learners, and moves some faults to it or into its group."""
+    below = {
+        "learnerGroups": [{"name": "learners", "replicas": 2}],
+        "parent": {"federation": "test", "group": "site"},
+        "protocol": {"synchronous": {"quorumPercent": random.choice((50, 100)), "roundDeadlineSeconds": 20}},
+        "transport": {"codec": "Float32"},
+        "termination": {"maxRounds": 1000},
+        "controller": plain.spec["controller"],
+        "security": plain.spec["security"],
+    }
+    group = Scenario(plain.seed, "Synchronous", below, learners=2, size=plain.size, tls=plain.tls, pace=0.5)
+
+    def moved(fault: Fault) -> Fault:
+        if not fault.kind.needs_disk and random.random() < 0.5:
+            return replace(fault, in_group=True, learner=fault.learner % 2, version=min(2 * fault.version, 4))
+        return replace(fault, learner=random.choice((0, fault.learner)))
+
+    spec = plain.spec | {"selection": plain.spec.get("selection", {}) | {"minLearners": plain.learners}}
+    if spec["transport"]["codec"] == "TopK":
+        # The mean of two updates changes more elements, and all of them must be sent.
+        spec["transport"] = {"codec": "TopK", "topK": {"fraction": "0.75"}}
+    # The other learners are slower, or they would make most versions without the group.
+    return replace(plain, spec=spec, group=group, faults=tuple(map(moved, plain.faults)), pace=5)
+
+
+def _plain(seed: int) -> Scenario:
     row, kind = divmod(seed, len(Kind))
     protocol, tls = PROTOCOLS[(kind + row) % 4], (kind // 4 + row // 4) % 2 == 1
     random = Random(seed)

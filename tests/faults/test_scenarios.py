@@ -1,4 +1,4 @@
-"""Seeded faults on real processes. Eight seeds have every kind of fault and every protocol; the others are long."""
+"""Seeded faults on real processes. The quick seeds have every kind of fault, every protocol, and an aggregator."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from tests.faults.disk import Disk
 from tests.faults.run import play
 from tests.faults.scenario import Kind, scenario
 
-SEEDS = 200
+SEEDS = 300
+QUICK = (*range(len(Kind)), 203)
 
 
 @pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=[pytest.mark.slow] if seed >= len(Kind) else []) for seed in range(SEEDS)]
+    "seed", [pytest.param(seed, marks=[] if seed in QUICK else [pytest.mark.slow]) for seed in range(SEEDS)]
 )
 async def test_every_version_is_what_was_trained(seed: int, tmp_path: Path) -> None:
     one = scenario(seed)

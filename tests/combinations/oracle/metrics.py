@@ -47,12 +47,13 @@ def check_evaluator(record: Record) -> None:
 
 
 def check_training_metrics(record: Record) -> None:
+    """Of several updates of a member in one buffer, the last one counts."""
     plan = record.plan
     found = {entry["version"]: entry["trainMetrics"] for entry in record.summary["rounds"]}
     for version, parts in record.contributions.items():
         expected = means(
             (model.train_examples(plan, name), model.metrics(plan, name, record.received(part.base), "train_"))
-            for part in parts
+            for part in {part.member: part for part in parts}.values()
             for name in (training.learner for training in part.trainings)
         )
         assert_same(found[version], expected, f"round {version}")
