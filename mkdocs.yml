@@ -49,4 +49,5 @@ nav:
       - Aggregation engine: engine.md
       - Transport: transport.md
       - Operator: operator.md
+      - Testing: testing.md
       - Benchmarks: benchmarks.md
