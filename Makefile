@@ -66,7 +66,7 @@ test-full: test processes browser frameworks e2e slow oldest-kubernetes newest-p
 processes: $(READY) ## The integration and fault tests that `make test` leaves out
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults
 
-slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 200 seeds of faults
+slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
 	$(PYTEST) -m slow --ignore tests/frameworks --ignore tests/conformance tests
 
 oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20

@@ -1,8 +1,8 @@
 """Recomputes every committed version in float64, from the history's own list of tasks and the learners' journals.
 
 Reads the state directory with sqlite3 and safetensors alone. The formulas are in `tests.formulas`. Each version is
-computed from the file of the one before, so the two may differ only by the float32 rounding of one step. An aggregator's
-update must be a version of its group, which is recomputed in the same way.
+computed from the file of the one before, so the two may differ only by the float32 rounding of one step. An
+aggregator's update must be a version of its group, which is recomputed in the same way.
 """
 
 from __future__ import annotations
