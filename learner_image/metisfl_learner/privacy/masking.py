@@ -171,7 +171,8 @@ class Masks(Protection):
 def _digest(frozen_sha256: bytes, model: Buffer, layout: Layout) -> str:
     digest = hashlib.sha256(frozen_sha256)
     for segment in layout.segments:
-        digest.update(segment.of(model).data)
+        # As bytes, because the buffer protocol has no format for bfloat16.
+        digest.update(segment.of(model).view("uint8").data)
     return digest.hexdigest()
 
 
