@@ -146,6 +146,8 @@ class Store:
                 )
                 self._rule_states.adopt()
                 self._masked_sums.forget()
+                # Certificates of the other federation would keep learners with the same names from enrolling.
+                self._database.execute("DROP TABLE IF EXISTS certificates")
             self._database.execute(
                 "INSERT INTO federation (id, uid, name, incarnation) VALUES (1, ?, ?, 1) "
                 "ON CONFLICT (id) DO UPDATE SET incarnation = incarnation + 1",
