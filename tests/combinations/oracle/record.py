@@ -70,6 +70,13 @@ class Record:
         """Whether it has the same state directory after the interruption."""
         return self.plan.row["interruption"] != "restore" or self.plan.is_external(member_of(learner))
 
+    def lost_in_interruption(self) -> list[Contribution]:
+        """Updates of members that were accepted before the interruption, and are in no version."""
+        uploads = {upload.task: upload for upload in self.uploads if upload.learner in self.plan.members}
+        lost = uploads.keys() - {task for (task,) in self.query("SELECT id FROM tasks")}
+        accepted = self.journal.read("accepted", continued=False)
+        return [self._contribution(uploads[entry.task]) for entry in accepted if entry.task in lost]
+
     def _contribution(self, upload: Entry) -> Contribution:
         base = int(upload.task.split("/")[3])
         latest = {

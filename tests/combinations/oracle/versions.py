@@ -29,10 +29,14 @@ def check_versions(record: Record) -> None:
     assert_close(record.versions[0], model.flat(initial), 0, "version 0")
     aggregation, residuals = formulas.Aggregation(plan.spec), {}
     for version, parts in record.contributions.items():
+        if version == record.first_continued and plan.asynchronous:
+            # Nobody repeats these tasks, so their residuals remain.
+            for part in record.lost_in_interruption():
+                _uploaded(plan, part.member, _change(record, part), residuals)
         if version == record.first_restored:
             # An archive has the moments of the server optimiser, but nothing of single learners.
             aggregation.last_models.clear()
-            residuals.clear()
+            residuals = {member: values for member, values in residuals.items() if record.keeps_state(member)}
         updates = [
             formulas.Update(
                 learner=part.member,
