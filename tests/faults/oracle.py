@@ -166,7 +166,9 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 continue
             controller_died = any(entries[number] > at for entries in record.deaths)
             learner_died = any(each.process != entry.process for each in journal[at:])
-            later = [each for each in journal[at + 1 :] if each.accepted and each.task in counted]
+            # Earlier updates are accepted once more when they are sent to a restarted controller.
+            newer = counted.keys() - {each.task for each in journal[:at] if each.accepted}
+            later = [each for each in journal[at + 1 :] if each.accepted and each.task in newer]
             if asynchronous:
                 oldest = entry.base + asynchronous["maxStaleness"]
                 excused = not later or max(counted[each.task] for each in later) > oldest
