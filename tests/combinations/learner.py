@@ -38,6 +38,8 @@ class CombinationLearner(Learner):
         self.ties = {"head": "weight"} if plan.has("tied") else {}
         self.train_examples = 0 if context.evaluator else model.train_examples(plan, self._name)
         self.test_examples = model.held_out_examples(plan, self._name)
+        self._schedule = Schedule(plan, self._journal)
+        self._schedule.after_joining(self._name)
 
     def initial_weights(self) -> Weights:
         return model.initial(self._plan, from_file=False)
@@ -50,7 +52,7 @@ class CombinationLearner(Learner):
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         if not self._is_baseline:
-            Schedule(self._plan, self._journal).before_training(self._name, task)
+            self._schedule.before_training(self._name, task)
         received, batches = self._read(weights), model.batches(self._plan, self._name)
         correction = model.flat(task.correction) if task.correction else 0.0
         values = model.trained(self._name, task.round, received) - batches * task.learning_rate * correction

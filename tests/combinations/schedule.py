@@ -16,6 +16,16 @@ class Schedule:
     plan: Plan
     journal: Journal
 
+    def after_joining(self, learner: str) -> None:
+        """Returns when all have joined. Tied tensors are sent twice if somebody is missing at the start."""
+        self.journal.write("joined", learner)
+        expected = len(self.plan.learners) + self.plan.has("evaluator")
+
+        def joined() -> set[str]:
+            return {entry.learner for entry in self.journal.read("joined", continued=self.journal.continued)}
+
+        eventually(lambda: len(joined()) == expected, "all learners have joined", seconds=300)
+
     def before_training(self, learner: str, task: TrainingTask) -> None:
         """Returns when the learner may train. Raises TaskCancelled, or the error of a failing learner."""
         self.journal.write("asked", learner, round=task.round)

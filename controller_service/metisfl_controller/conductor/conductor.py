@@ -395,6 +395,7 @@ class Conductor:
         """Version 0 has been committed, or could not be."""
         if self.committed.layout is not None:
             self.connections.refuse_other_layouts()
+            self.monitor.after_initial_model(self.federation.spec, self.committed.layout)
         self._handle(result)
         self.delivery.notify()
 

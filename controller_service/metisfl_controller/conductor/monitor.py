@@ -9,7 +9,10 @@ from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.transport import CodecName
+from metisfl.wire.layout import Layout
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl_controller.aggregation.registry import rule_classes
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.tasks import Kind
@@ -67,6 +70,18 @@ class Monitor:
         self._warnings.add(
             reason, message, learner=task.learner, round=min(number, latest.version + 1 if latest else 0)
         )
+
+    def after_initial_model(self, spec: FederationSpec, layout: Layout) -> None:
+        """Warns of tied tensors that are sent twice, unless every value is aggregated on its own."""
+        uses_norms = spec.aggregation.clip_norm or getattr(rule_classes()[spec.aggregation.rule], "compares", False)
+        tied = {name for learner in self._registry.present() for name in learner.unsent.ties}
+        twice = [tensor.name for tensor in layout.tensors if tensor.name in tied]
+        if twice and (uses_norms or spec.transport.codec is CodecName.TOPK):
+            self._warnings.add(
+                WarningReason.TIED_TENSORS_SENT_TWICE,
+                f"tied tensors such as '{twice[0]}' are sent twice, and count twice in norms and for TopK; to avoid "
+                "that, all learners and evaluators must be connected at the start, with a release after 0.1.0",
+            )
 
     def after_round(self, commit: m.CommitRound) -> None:
         for learner in commit.contributors:

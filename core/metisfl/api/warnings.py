@@ -30,5 +30,7 @@ class WarningReason(StrEnum):
     """Fixed fields differ from those of the archive or claim that is continued, or changed before version 0."""
     TENSORS_SKIPPED = "TensorsSkipped"
     """The file of spec.initialModel has tensors that the learners' model does not have."""
+    TIED_TENSORS_SENT_TWICE = "TiedTensorsSentTwice"
+    """Tied tensors are sent under each of their names, which changes what clipNorm, TopK or a robust rule computes."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""

@@ -197,6 +197,23 @@ async def test_tied_tensors_travel_once(tmp_path: Path) -> None:
     np.testing.assert_array_equal(once["output.weight"], once["embedding.weight"])
 
 
+@pytest.mark.parametrize(
+    ("spec", "warns"),
+    [
+        ({"aggregation": {"clipNorm": "1"}}, True),
+        ({"aggregation": {"rule": "CenteredClip"}}, True),
+        ({"transport": {"codec": "TopK"}}, True),
+        ({"transport": {"codec": "TopK"}, "capabilities": (None, None)}, False),
+        ({"aggregation": {"rule": "Median"}}, False),
+    ],
+)
+async def test_tied_tensors_that_are_sent_twice_cause_a_warning_if_results_change(
+    spec: dict[str, Any], warns: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    await run(tmp_path, TiedSite, rounds=1, **{"capabilities": (None, OLD), **spec})
+    assert ("'output.weight' are sent twice" in caplog.text) == warns
+
+
 async def test_tied_tensors_stay_equal_with_a_codec_that_loses_something(tmp_path: Path) -> None:
     model, _ = await run(tmp_path, TiedSite, transport={"codec": "TopK"})
     np.testing.assert_array_equal(model["output.weight"], model["embedding.weight"])
