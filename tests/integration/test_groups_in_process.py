@@ -110,6 +110,15 @@ async def test_a_metric_that_one_member_lacks_has_the_weight_of_the_others(tmp_p
     assert metrics["auc"] == rounds[0]["trainMetrics"]["auc"] == pytest.approx((10 * 1.0 + 100 * 0.5) / 110)
 
 
+async def test_a_round_that_began_without_evaluation_is_evaluated_if_the_restarted_parent_asks(tmp_path):
+    await interrupt_in_round_3(tmp_path, evaluation={"everyRounds": 5})
+    trained = []
+    member = stepper(auc=0.8, before_training=lambda _, task: trained.append(task.round))
+    metrics, rounds = await complete(tmp_path, [member, member], rounds=3)
+    assert {metric["name"]: metric["value"] for metric in rounds[1]["metrics"]} == pytest.approx({"w": 2, "auc": 0.7})
+    assert (metrics["w"], trained) == (3, [3, 3])
+
+
 async def test_a_bfloat16_model_is_averaged(tmp_path):
     *members, direct = (stepper(dtype=ml_dtypes.bfloat16, step=step) for step in (1, 3, 8))
     metrics, _ = await complete(tmp_path, members, direct)

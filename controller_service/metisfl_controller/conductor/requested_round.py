@@ -85,6 +85,7 @@ class RequestedRound:
             message=self.failure,
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
+            evaluate=self.asked.evaluate,
             evaluation=_evaluation(metrics) if metrics else None,
             warnings=list(committed.warnings) if self.ended else [],
             result=_result(self.record) if self.record else None,

@@ -80,6 +80,7 @@ class RequestedRoundDocument(_Document):
     message: str = Field(default="", description="Why it has failed; empty if it has not")
     participants: int = 0
     contributions: int = 0
+    evaluate: bool = Field(default=True, description="Whether the request asked for an evaluation")
     evaluation: EvaluationSummary | None = Field(default=None, description="Metrics of the given model, once known")
     warnings: list[WarningDocument] = Field(default=[], description="The group's list, once the round has ended")
     result: TrainingSummary | None = None

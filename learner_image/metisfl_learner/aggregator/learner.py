@@ -42,6 +42,8 @@ class Aggregator(Learner):
         self._group = Group(self._controller, context)
         self._begun: Progress | None = None
         """Identifies the task whose round `evaluate_before_training` has started."""
+        self._result: TrainingResult | None = None
+        """The result of that round, if another request has replaced it in the group's controller."""
         _warn_of_site_terms(context)
 
         status = self._group.wait_until_ready()
@@ -96,13 +98,21 @@ class Aggregator(Learner):
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """Start the group's round. Its learners continue with their training after this has returned."""
-        self._begun = task.progress
+        self._begun, self._result = task.progress, None
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
-        return self._evaluation(self._group.run(request, self._sent(weights), task.progress, until_evaluated=True))
+        found = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
+        if found.evaluate or found.evaluation is not None:
+            return self._evaluation(found)
+        # The round began without an evaluation, and the parent asks for one after a restart.
+        self._result = self.train(weights, task)
+        return self.evaluate_without_training(weights, task.progress)
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=False)
         is_new = task.progress is not self._begun
+        kept, self._result = self._result, None
+        if kept is not None and not is_new:
+            return kept
         result = self._group.run(request, self._sent(weights), task.progress, repeat_failed=is_new).result
         if result is None:
             raise GroupError("the group's controller has evaluated the model and not trained it")
