@@ -88,6 +88,8 @@ class LearnerContext:
         `message`: what happened and what to do. External sites send it only with `--share-errors`.
         `private`: more text for the learner's log, which is never sent. Values from data or updates belong here.
         """
+        # File names can contain surrogates, which neither protobuf nor a log in UTF-8 accepts.
+        message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
         if self.warnings.add(reason, message):
             self.logger.warning("%s", f"{message} ({private})" if private else message)
 

@@ -29,6 +29,5 @@ class WarningSender:
         return extended
 
     def _encoded(self, warning: PendingWarning) -> pb.LearnerWarning:
-        text = str(warning.message)[:MAX_ERROR_CHARACTERS] if self._share_text else ""
-        # File names can contain surrogates, which protobuf refuses.
-        return pb.LearnerWarning(**asdict(warning) | {"message": text.encode(errors="replace").decode()})
+        text = warning.message[:MAX_ERROR_CHARACTERS] if self._share_text else ""
+        return pb.LearnerWarning(**asdict(warning) | {"message": text})
