@@ -3,12 +3,17 @@ its own partition.
 
 All functions return sorted indices into the data set. Random numbers come from `numpy.random.RandomState`, whose
 streams never change between versions of NumPy (NEP 19), so that learners with different versions agree.
+
+The last few divisions are kept, so a process that creates thousands of learners divides the data once.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+import heapq
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
@@ -16,6 +21,9 @@ from numpy.typing import ArrayLike, NDArray
 Indices = NDArray[np.int64]
 
 _DRAWS = 50
+
+_KEPT = 4
+"""Number of divisions of each kind that are kept. A learner usually divides its training and its held-out examples."""
 
 
 class PartitionError(ValueError):
@@ -36,7 +44,7 @@ def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> S
     `labels`: the class of each example. The test set has round(fraction × examples) examples. Each class has its
     proportional share, rounded up or down (largest remainder method). Raises PartitionError if one side would be empty.
     """
-    members = _members(labels)
+    members = _members(_Values.of(labels, "labels"))
     total = sum(len(m) for m in members)
     wanted = round(fraction * total)
     if not 0 < fraction < 1 or not 0 < wanted < total:
@@ -59,7 +67,7 @@ def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[
     shares = np.ones(count) if weights is None else np.asarray(weights, dtype=np.float64)
     if shares.shape != (count,) or not np.all(np.isfinite(shares)) or np.any(shares <= 0):
         raise PartitionError(f"weights must be {count} positive numbers, one a learner: {weights}")
-    return _shuffled(np.random.RandomState(seed), examples, index, shares, minimum=1)
+    return _iid(examples, _Values.of(shares, "weights"), seed).partition(index)
 
 
 def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int = 0, minimum: int = 1) -> Indices:
@@ -72,8 +80,7 @@ def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int =
     """
     _check_partition(index, count, examples)
     _check_skew(alpha, examples, count, minimum)
-    random = np.random.RandomState(seed)
-    return _shuffled(random, examples, index, _proportions(random, count, alpha), minimum)
+    return _by_quantity(examples, count, float(alpha), seed, minimum).partition(index)
 
 
 def by_column(column: ArrayLike, index: int, count: int) -> Indices:
@@ -83,7 +90,7 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     `column`: the value of each example. If there are as many values as learners, learner i gets value i in sorted
     order. If there are more, each learner gets several consecutive ones. Raises PartitionError if there are fewer.
     """
-    members = _members(column, "column")
+    members = _members(_Values.of(column, "column"))
     if len(members) < count:
         raise PartitionError(f"column has {len(members)} different values, too few for {count} learners")
     _check_partition(index, count, len(members))
@@ -100,26 +107,96 @@ def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int
     partition has at least `minimum` examples. If that does not succeed, examples are taken from the largest partitions.
     Raises PartitionError if there are fewer than count × minimum examples.
     """
-    members = _members(labels)
-    total = sum(len(m) for m in members)
-    _check_partition(index, count, total)
-    _check_skew(alpha, total, count, minimum)
+    values = _Values.of(labels, "labels")
+    _check_partition(index, count, values.array.size)
+    _check_skew(alpha, values.array.size, count, minimum)
+    return _dirichlet(values, count, float(alpha), seed, minimum).partition(index)
+
+
+@dataclass(frozen=True)
+class _Values:
+    """One value for each example. Equal values are the same key of a cache, whichever array holds them."""
+
+    content: Hashable
+    name: str
+    array: NDArray[Any] = field(compare=False)
+
+    @classmethod
+    def of(cls, values: ArrayLike, name: str) -> _Values:
+        array = np.asarray(values)
+        if array.ndim != 1 or array.size == 0:
+            raise PartitionError(f"{name} must be a list of one value an example, not an array of shape {array.shape}")
+        if not array.dtype.hasobject:
+            return cls((array.dtype, array.tobytes()), name, array)
+        # The bytes of such an array are addresses. Objects that can change, such as lists, get a key that equals none.
+        objects = tuple(array.tolist())
+        hashable = all(issubclass(kind, Hashable) for kind in set(map(type, objects)))
+        return cls(objects if hashable else object(), name, array)
+
+
+@dataclass(frozen=True)
+class _Division:
+    """All examples in the order of their partitions. Partition i is `examples[borders[i] : borders[i + 1]]`."""
+
+    examples: Indices
+    borders: Indices
+
+    @classmethod
+    def of(cls, examples: Indices, sizes: Indices) -> _Division:
+        return cls(examples, np.concatenate(([0], np.cumsum(sizes))))
+
+    def partition(self, index: int) -> Indices:
+        return np.sort(self.examples[self.borders[index] : self.borders[index + 1]])
+
+
+@dataclass(frozen=True)
+class _Draw:
+    """For each class: its shuffled examples, and how many of them each learner gets (classes × learners)."""
+
+    shuffled: list[Indices]
+    sizes: Indices
+
+    @property
+    def smallest(self) -> int:
+        return int(self.sizes.sum(axis=0).min())
+
+
+@lru_cache(_KEPT)
+def _iid(examples: int, shares: _Values, seed: int) -> _Division:
+    return _shuffled(np.random.RandomState(seed), examples, shares.array, minimum=1)
+
+
+@lru_cache(_KEPT)
+def _by_quantity(examples: int, count: int, alpha: float, seed: int, minimum: int) -> _Division:
     random = np.random.RandomState(seed)
+    return _shuffled(random, examples, _proportions(random, count, alpha), minimum)
+
+
+@lru_cache(_KEPT)
+def _dirichlet(labels: _Values, count: int, alpha: float, seed: int, minimum: int) -> _Division:
+    members, random = _members(labels), np.random.RandomState(seed)
     best = _draw(random, members, count, alpha)
     for _ in range(_DRAWS):
-        if min(map(len, best)) >= minimum:
+        if best.smallest >= minimum:
             break
-        best = max(best, _draw(random, members, count, alpha), key=lambda shares: min(map(len, shares)))
-    return np.sort(_levelled(best, minimum)[index])
+        best = max(best, _draw(random, members, count, alpha), key=lambda draw: draw.smallest)
+    owners = np.concatenate([np.repeat(np.arange(count), sizes) for sizes in best.sizes])
+    order = np.argsort(owners, kind="stable")
+    examples, owners = np.concatenate(best.shuffled)[order], owners[order]
+    sizes = best.sizes.sum(axis=0)
+    ends = np.cumsum(sizes)
+    for giver, taker in _transfers(sizes, minimum):
+        ends[giver] -= 1
+        owners[ends[giver]] = taker
+    return _Division.of(examples[np.argsort(owners, kind="stable")], np.bincount(owners, minlength=count))
 
 
-def _draw(random: np.random.RandomState, members: list[Indices], count: int, alpha: float) -> list[Indices]:
-    shares: list[list[Indices]] = [[] for _ in range(count)]
+def _draw(random: np.random.RandomState, members: list[Indices], count: int, alpha: float) -> _Draw:
+    shuffled, sizes = [], []
     for indices in members:
-        sizes = _apportion(len(indices), _proportions(random, count, alpha))
-        for share, part in zip(shares, np.split(random.permutation(indices), np.cumsum(sizes)[:-1]), strict=True):
-            share.append(part)
-    return [np.concatenate(share) for share in shares]
+        sizes.append(_apportion(len(indices), _proportions(random, count, alpha)))
+        shuffled.append(random.permutation(indices))
+    return _Draw(shuffled, np.array(sizes))
 
 
 def _proportions(random: np.random.RandomState, count: int, alpha: float) -> NDArray[np.float64]:
@@ -129,24 +206,25 @@ def _proportions(random: np.random.RandomState, count: int, alpha: float) -> NDA
     return gammas if gammas.sum() > 0 else np.eye(count)[random.randint(count)]
 
 
-def _shuffled(
-    random: np.random.RandomState, examples: int, index: int, shares: NDArray[np.float64], minimum: int
-) -> Indices:
-    """Share `index` of a shuffled data set, in sizes proportional to `shares`."""
-    sizes = _at_least(_apportion(examples, shares), minimum)
-    ends = np.cumsum(sizes)
-    return np.sort(random.permutation(examples)[ends[index] - sizes[index] : ends[index]])
+def _shuffled(random: np.random.RandomState, examples: int, shares: NDArray[np.float64], minimum: int) -> _Division:
+    """A shuffled data set, in sizes proportional to `shares`."""
+    sizes = _apportion(examples, shares)
+    for giver, taker in _transfers(sizes.copy(), minimum):
+        sizes[giver] -= 1
+        sizes[taker] += 1
+    return _Division.of(random.permutation(examples), sizes)
 
 
-def _levelled(shares: list[Indices], minimum: int) -> list[Indices]:
-    """Partitions with at least `minimum` examples. Missing examples are taken from the largest partition."""
-    shares = list(shares)
-    for index in range(len(shares)):
-        while len(shares[index]) < minimum:
-            largest = max(range(len(shares)), key=lambda other: len(shares[other]))
-            shares[index] = np.append(shares[index], shares[largest][-1])
-            shares[largest] = shares[largest][:-1]
-    return shares
+def _transfers(sizes: Indices, minimum: int) -> Iterator[tuple[int, int]]:
+    """From which partition to which to move one example after the other, until all have at least `minimum`. Each is
+    taken from the partition that is then the largest, or the first of those."""
+    largest = [(-size, index) for index, size in enumerate(sizes.tolist())]
+    heapq.heapify(largest)
+    for taker in np.flatnonzero(sizes < minimum).tolist():
+        for _ in range(minimum - sizes[taker]):
+            negative_size, giver = largest[0]
+            heapq.heapreplace(largest, (negative_size + 1, giver))
+            yield giver, taker
 
 
 def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
@@ -158,23 +236,14 @@ def _apportion(total: int, shares: NDArray[np.float64]) -> Indices:
     return sizes
 
 
-def _at_least(sizes: Indices, minimum: int) -> Indices:
-    sizes = sizes.copy()
-    while sizes.min() < minimum:
-        sizes[sizes.argmax()] -= 1
-        sizes[sizes.argmin()] += 1
-    return sizes
-
-
-def _members(values: ArrayLike, name: str = "labels") -> list[Indices]:
+@lru_cache(_KEPT)
+def _members(values: _Values) -> list[Indices]:
     """The examples of each value, such as a class, in the order of the values."""
-    array = np.asarray(values)
-    if array.ndim != 1 or array.size == 0:
-        raise PartitionError(f"{name} must be a list of one value an example, not an array of shape {array.shape}")
     try:
-        _, classes, sizes = np.unique(array, return_inverse=True, return_counts=True)
+        _, classes, sizes = np.unique(values.array, return_inverse=True, return_counts=True)
     except TypeError as error:
-        raise PartitionError(f"{name} has values that cannot be compared; are some missing? ({error})") from error
+        message = f"{values.name} has values that cannot be compared; are some missing? ({error})"
+        raise PartitionError(message) from error
     return np.split(np.argsort(classes, kind="stable"), np.cumsum(sizes)[:-1])
 
 

@@ -14,6 +14,9 @@ SPLIT = [6, 10, 11]
 SKEWED = [[2, 6, 11], [0, 1, 3, 4, 7], [5, 8, 9, 10]]
 UNEVEN = [[6], [1, 2, 3, 5, 8, 9, 10, 11], [0, 4, 7]]
 EVEN = [[2, 5, 7, 10], [0, 1, 8, 11], [3, 4, 6, 9]]
+# For 24 examples and seed 3, where examples have to be moved.
+LEVELLED = [[1, 5, 11, 14, 22], [7, 10, 13, 16, 19], [9, 12, 15, 18, 21], [2, 20, 23], [0, 6, 17], [3, 4, 8]]
+LEVELLED_SIZES = [3, 3, 9, 3, 3, 3]
 
 label_lists = st.lists(st.integers(0, 5), min_size=8, max_size=300)
 seeds = st.integers(0, 2**32 - 1)
@@ -142,3 +145,30 @@ def test_small_alpha_skews_classes_and_large_alpha_does_not() -> None:
 def test_impossible_divisions_say_why(call: object, message: str) -> None:
     with pytest.raises(PartitionError, match=message):
         call()  # type: ignore[operator]
+
+
+def test_examples_for_the_minimum_are_taken_as_in_earlier_releases() -> None:
+    labels = np.arange(24) % 3
+    assert [dirichlet(labels, i, 6, 0.05, seed=3, minimum=3).tolist() for i in range(6)] == LEVELLED
+    assert [len(by_quantity(24, i, 6, 0.2, seed=3, minimum=3)) for i in range(6)] == LEVELLED_SIZES
+
+
+def test_the_data_are_divided_once_for_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
+    generators, create = [], np.random.RandomState
+    monkeypatch.setattr(np.random, "RandomState", lambda seed: generators.append(seed) or create(seed))
+    for index in range(100):
+        dirichlet(np.arange(1001) % 10, index, 100, 0.1)
+        by_quantity(1001, index, 100, 0.1)
+        iid(1001, index, 100)
+    assert len(generators) == 3
+
+
+@pytest.mark.parametrize("dtype", [np.int64, str, object])
+def test_a_kept_division_is_not_used_for_changed_labels_or_changed_by_its_user(dtype: type) -> None:
+    labels = (np.arange(12) % 3).astype(dtype)
+    dirichlet(labels, 0, 3, 0.5, seed=7)[:] = 0
+    assert dirichlet(labels, 0, 3, 0.5, seed=7).tolist() == SKEWED[0]
+    assert by_column(labels, 0, 3).tolist() == [0, 3, 6, 9]
+    labels[:] = np.sort(labels)
+    assert by_column(labels, 0, 3).tolist() == [0, 1, 2, 3]
+    assert dirichlet(labels, 0, 3, 0.5, seed=7).tolist() != SKEWED[0]
