@@ -41,13 +41,13 @@ $(READY): pyproject.toml constraints.txt
 
 $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 	@echo "installing JAX, Keras, Lightning, Transformers and Flower, a minute or two …"
-	$(BIN)/python -m pip install --quiet -c constraints.txt jax keras lightning optax peft transformers
+	$(BIN)/python -m pip install --quiet -c constraints.txt flax jax keras lightning optax peft transformers
 	$(PYTHON) -m venv $(FLOWER)
 	$(FLOWER)/bin/python -m pip install --quiet -c constraints-flower.txt -e '.[local,flower,sklearn]' hypothesis pytest pytest-asyncio pytest-timeout
 	@touch $(ADAPTERS)
 
 $(TENSORFLOW): $(ADAPTERS)
-	@echo "installing TensorFlow and Flax, some minutes …"
+	@echo "installing TensorFlow, some minutes …"
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[jax,keras,transformers]'
 	@touch $(TENSORFLOW)
 
@@ -91,7 +91,7 @@ unit: $(READY) ## Unit tests only
 # Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
 adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers.py tests/frameworks/test_fine_tuning.py \
-		tests/frameworks/test_lightning.py $(patsubst %,tests/conformance/test_%.py,torch lightning transformers) \
+		tests/frameworks/test_lightning.py $(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers) \
 		tests/conformance/test_numpy.py
 	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py

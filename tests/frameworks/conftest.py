@@ -2,6 +2,17 @@
 
 from __future__ import annotations
 
+import pytest
+
+from metisfl_learner import LearnerContext
 from tests.unit.learner.conftest import make_context
 
 __all__ = ["make_context"]
+
+
+@pytest.fixture
+def warned(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The reasons of the warnings that learners report during the test."""
+    reasons: list[str] = []
+    monkeypatch.setattr(LearnerContext, "warn", lambda self, reason, message, private="": reasons.append(reason))
+    return reasons

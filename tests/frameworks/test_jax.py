@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +17,10 @@ from metisfl_learner.learner import Progress
 
 jax = pytest.importorskip("jax", reason="needs the extra jax")
 optax = pytest.importorskip("optax", reason="needs the extra jax")
+nnx = pytest.importorskip("flax.nnx", reason="needs the extra jax")
 jnp = jax.numpy
 
-from metisfl_learner.adapters.jax import JaxLearner, load_params  # noqa: E402
+from metisfl_learner.adapters.jax import JaxLearner, load_model, load_params  # noqa: E402
 
 Context = Callable[..., LearnerContext]
 RANDOM = np.random.default_rng(3)
@@ -135,7 +137,7 @@ def test_fedprox_and_scaffold_add_to_the_gradients(make_context: Context) -> Non
 
 
 def test_evaluation_is_exact_over_all_batches(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_learner.adapters.common.EVALUATION_BATCH", 7)
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 7)
     plain, measured = learner(make_context()), learner(make_context(), metrics=accuracy)
     start = plain.initial_weights()
     assert plain.evaluate(start).metrics["loss"] == pytest.approx(float(loss(parameters(), X, Y)))
@@ -157,7 +159,7 @@ def test_running_statistics_travel_as_not_trainable(make_context: Context) -> No
         mean = 0.5 * mean + 0.5 * X[batch].mean(axis=0)
     assert trained["state.mean"] == pytest.approx(mean, abs=1e-6)
     assert mine.evaluate(trained).metrics["loss"] == pytest.approx(
-        float(loss(load_params(parameters(), trained), X - trained["state.mean"], Y)), rel=1e-5
+        float(loss(load_model(parameters(), None, trained)[0], X - trained["state.mean"], Y)), rel=1e-5
     )
 
 
@@ -205,3 +207,120 @@ def test_cancelled_task_ends(make_context: Context) -> None:
 def test_unusable_data_are_refused(make_context: Context, train: Any, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         learner(make_context(), train=train)
+
+
+def with_dropout(context: LearnerContext) -> JaxLearner:
+    rngs = nnx.Rngs(0)
+    model = nnx.Sequential(nnx.Dropout(0.5, rngs=rngs), nnx.Linear(4, 3, rngs=rngs))
+    graph, params, state = nnx.split(model, nnx.Param, ...)
+
+    def dropout_loss(params: Any, state: Any, x: Any, y: Any) -> Any:
+        model = nnx.merge(graph, params, state, copy=True)
+        value = optax.softmax_cross_entropy_with_integer_labels(model(x), y).mean()
+        return value, nnx.state(model, nnx.Not(nnx.Param))
+
+    return learner(context, params=params, loss=dropout_loss, state=state)
+
+
+def test_nnx_dropout_repeats_with_the_task_and_differs_between_learners(make_context: Context) -> None:
+    mine, other = (with_dropout(make_context(index, 2)) for index in range(2))
+    start = mine.initial_weights()
+    bias, kernel = start  # Neither the key nor its counter is sent.
+    first, again, elsewhere = (each.train(start, task(batch_size=23)).weights for each in (mine, mine, other))
+    assert list(first) == [bias, kernel]
+    assert np.array_equal(first[kernel], again[kernel])
+    assert not np.allclose(first[kernel], elsewhere[kernel])
+
+
+@pytest.mark.parametrize(
+    "create_key",
+    [jax.random.key, jax.random.PRNGKey, lambda seed: jax.random.split(jax.random.key(seed), 3)],
+    ids=["typed", "raw", "array"],
+)
+def test_keys_in_the_state_are_new_in_each_task(make_context: Context, create_key: Any) -> None:
+    def draw(params: Any, state: Any, x: Any, y: Any) -> Any:
+        key = state["key"][-1] if state["key"].shape == (3,) else state["key"]
+        return params * jax.random.normal(key), state
+
+    mine = learner(make_context(), params=np.float32(0), loss=draw, state={"key": create_key(0)})
+    first, second = (mine.train(mine.initial_weights(), task(number, steps=1)).weights for number in (1, 2))
+    assert list(first) == ["params"]
+    assert first["params"] != second["params"]
+
+
+def with_constant_state(params: Any, state: Any, x: Any, y: Any) -> Any:
+    return loss(params, x * state, y), state
+
+
+WARM_UP = optax.adam(optax.linear_schedule(0, 0.1, 100))
+
+
+@pytest.mark.parametrize(
+    ("create", "reasons"),
+    [
+        (learner, []),
+        (partial(learner, loss=with_constant_state, state=np.float32(2)), []),
+        (with_dropout, ["EvaluatedInTrainingMode"]),
+        (partial(learner, loss=lambda params, x, y, rng: loss(params, x, y)), ["EvaluatedInTrainingMode"]),
+        (partial(learner, loss=lambda params, x, y, rng: loss(params, x, y), metrics=accuracy), []),
+        (partial(learner, optimizer=WARM_UP), ["ScheduleRestarts"]),
+        (partial(learner, optimizer=WARM_UP, keep_optimizer=True), []),
+        (partial(learner, params={**parameters(), "batch_stats": X[0]}), ["StatisticsInParameters"]),
+    ],
+)
+def test_warnings(make_context: Context, warned: list[str], create: Any, reasons: list[str]) -> None:
+    create(make_context()).check_one_batch()
+    assert warned == reasons
+
+
+def test_loading_only_the_parameters_of_a_model_with_state_warns(make_context: Context) -> None:
+    weights = learner(make_context(), loss=with_constant_state, state=np.float32(2)).initial_weights()
+    assert load_model(parameters(), np.float32(0), weights)[1] == load_params(np.float32(0), weights, "state") == 2
+    with pytest.warns(UserWarning, match="load_model"):
+        assert load_params(parameters(), weights)["scale"] == 1
+
+
+def test_loading_into_another_model_is_refused() -> None:
+    with pytest.raises(ValueError, match="has no tensor 'bias'"):
+        load_params({"bias": X[0]}, {"kernel": X})
+    with pytest.raises(ValueError, match=r"'bias' has shape \(23, 4\) in the trained model, not \(4,\)"):
+        load_params({"bias": X[0]}, {"bias": X})
+
+
+def test_float16_trains_with_adam_like_float32(make_context: Context) -> None:
+    results = []
+    for dtype in (np.float16, np.float32):
+        params = jax.tree.map(lambda leaf, dtype=dtype: leaf.astype(np.float16).astype(dtype), parameters())
+        mine = learner(make_context(), params=params, optimizer=optax.adam(0.01))
+        results.append(mine.train(mine.initial_weights(), task()).weights)
+    for name, expected in results[1].items():
+        assert results[0][name] == pytest.approx(expected, abs=3e-3), name
+
+
+def test_large_activations_are_evaluated_in_batches_of_the_trainings_size(make_context: Context) -> None:
+    sizes = set()
+
+    def wide(params: Any, x: Any, y: Any) -> Any:
+        sizes.add(len(x))
+        return {"mean": jax.jit(lambda x: (x[:, :1] * jnp.ones(2**18)).max(axis=1))(x).mean()}
+
+    mine = learner(make_context(), metrics=wide)
+    evaluation = mine.evaluate_before_training(mine.initial_weights(), task())
+    assert max(sizes) == 5
+    assert evaluation.metrics["mean"] == pytest.approx(X[:, 0].mean())
+
+
+def test_metrics_with_weights_are_exact_over_batches(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 2)
+
+    def masked(params: Any, x: Any, y: Any) -> Any:
+        return {"mean": (x[:, 0].mean(where=y == 1), (y == 1).sum())}
+
+    mine = learner(make_context(), metrics=masked)
+    mine.check_one_batch()
+    assert mine.evaluate(mine.initial_weights()).metrics["mean"] == pytest.approx(X[Y == 1, 0].mean())
+
+
+def test_metric_for_each_example_is_refused(make_context: Context) -> None:
+    with pytest.raises(ValueError, match="metric 'right' must be the mean over a batch"):
+        learner(make_context(), metrics=lambda params, x, y: {"right": y == 1}).check_one_batch()

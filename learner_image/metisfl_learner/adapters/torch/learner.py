@@ -11,12 +11,13 @@ from typing import Any
 import torch
 from torch import nn
 
+from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
 from metisfl_learner.adapters.torch.batches import Collate, Examples, batch_size, moved, parts_of
 from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.devices import move_to_device
-from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example, evaluation_size
+from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
 from metisfl_learner.adapters.torch.kept_state import KeptState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of

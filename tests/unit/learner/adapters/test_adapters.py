@@ -145,7 +145,7 @@ def test_running_statistics_and_frozen_parameters_are_not_trainable(make_context
 
 
 def test_torch_evaluation_is_exact_over_all_batches(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_learner.adapters.torch.evaluation_size.EVALUATION_BATCH", 7)
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 7)
     learner = torch_learner(make_context())
     model = module().eval()
     evaluation = learner.evaluate(learner.initial_weights())

@@ -68,7 +68,7 @@ def test_losses_that_fit_outputs_to_targets_are_right(make_context: Context, tar
 
 
 def test_metrics_see_all_held_out_examples_at_once(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_learner.adapters.torch.evaluation_size.EVALUATION_BATCH", 7)
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 7)
 
     def auc(outputs: Any, labels: Any) -> float:
         return roc_auc_score(labels == 0, outputs[:, 0])
@@ -84,7 +84,7 @@ def test_metrics_see_all_held_out_examples_at_once(make_context: Context, monkey
 
 
 def test_metrics_get_outputs_as_the_model_has_them(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_learner.adapters.torch.evaluation_size.EVALUATION_BATCH", 7)
+    monkeypatch.setattr("metisfl_learner.adapters.evaluation_size.EVALUATION_BATCH", 7)
 
     class Segmentation(nn.Linear):
         """Returns a dictionary, as torchvision's models do."""

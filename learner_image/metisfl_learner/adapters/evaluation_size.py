@@ -1,0 +1,22 @@
+"""How many examples are evaluated at once.
+
+A batch of the training's size is known to fit into memory. Larger batches are faster, and are used for models whose
+inputs and activations are small.
+"""
+
+from __future__ import annotations
+
+from metisfl_learner.adapters.common import EVALUATION_BATCH
+
+_BYTES_ABOVE_TRAINING = 2**21
+"""A batch is only larger than those of training while its inputs and each layer's outputs are at most this large."""
+
+_BYTES_WITHOUT_TRAINING = 2**24
+"""The same limit for a learner that has had no training task, such as an evaluator."""
+
+
+def evaluation_size(example_bytes: int, training_size: int | None) -> int:
+    """`example_bytes`: the size of an example's inputs or of its largest activation. `training_size`: the batch size of
+    the last training task."""
+    limit = _BYTES_WITHOUT_TRAINING if training_size is None else _BYTES_ABOVE_TRAINING
+    return min(EVALUATION_BATCH, max(training_size or 1, limit // max(1, example_bytes)))

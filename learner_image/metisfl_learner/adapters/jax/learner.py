@@ -1,0 +1,150 @@
+"""A learner around a loss function of JAX."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import jax
+import numpy as np
+
+from metisfl_learner.adapters.common import ExampleMeans, class_labels, seed_generators
+from metisfl_learner.adapters.jax.evaluation import HeldOut
+from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
+from metisfl_learner.adapters.jax.loss import Loss
+from metisfl_learner.adapters.jax.steps import Optimizer, Settings, Steps, TrainState, has_schedule
+from metisfl_learner.adapters.jax.weights import STATE, Tree, load_model, load_tree, named_arrays, reseeded, weights_of
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.learner import (
+    Capability,
+    Evaluation,
+    Learner,
+    LearnerContext,
+    TrainingResult,
+    TrainingTask,
+    Weights,
+)
+
+
+class JaxLearner(Learner):
+    """A learner around a loss, as a function of parameters.
+
+    `params` is any pytree. Its arrays travel under their paths, such as "dense.kernel". `loss(params, *batch)` is the
+    mean loss of a batch: it gets each array of a tuple, or a whole dictionary. If it has an argument `rng`, it gets a
+    random key there, for dropout and the like. `optimizer`: `optax.sgd` takes its learning rate from the task,
+    `optax.adam(1e-3)` has its own. Its state begins anew with each task, unless `keep_optimizer` is set.
+    `metrics(params, *batch)` returns means over held-out examples by name, by default the loss. For a mean over
+    something else, such as tokens, it returns a pair of the mean and their number.
+
+    Models with running statistics or random keys give these as `state`. Then it is `loss(params, state, *batch)`, which
+    returns the loss and the next state, and `metrics(params, state, *batch)`. Keys are not sent, and each task and each
+    learner has other ones.
+
+    Raises ValueError for data that cannot be trained on.
+    """
+
+    framework = "jax"
+    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        params: Tree,
+        loss: Callable[..., Any],
+        optimizer: Optimizer,
+        train: Examples,
+        test: Examples,
+        metrics: Callable[..., Mapping[str, Any]] | None = None,
+        state: Tree = None,
+        *,
+        keep_optimizer: bool = False,
+    ) -> None:
+        super().__init__(context)
+        self._params, self._state = jax.tree.map(jax.numpy.asarray, (params, state))
+        self._train = as_arrays(train)
+        self._held_out = HeldOut(as_arrays(test), Loss(loss), metrics)
+        self.train_examples = count("train", self._train)
+        self.test_examples = self._held_out.count
+        if self.train_examples == 0 and not context.evaluator:
+            raise ValueError("there are no training examples")
+        self.not_trainable = list(named_arrays(self._state, STATE))
+        self._steps = Steps(self._params, Loss(loss), optimizer)
+        # Compiled once for all rounds, and once more for a last batch that is smaller.
+        self._step = jax.jit(self._steps.step)
+        self._kept = KeptArrays(context) if keep_optimizer else None
+        self._batch_size: int | None = None
+
+    def initial_weights(self) -> Weights:
+        return weights_of(self._params, self._state)
+
+    def train_labels(self) -> Any:
+        return class_labels(self._train[-1]) if isinstance(self._train, tuple) else None
+
+    def check_one_batch(self) -> None:
+        if self.train_examples and not self.context.evaluator:
+            self._check_training()
+        if self.test_examples:
+            self._check_evaluation()
+
+    def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        seed = seed_generators(self.context, task)
+        self._batch_size = task.batch_size
+        current = self._start(weights, task, seed)
+        settings = Settings(
+            jax.random.key(seed),
+            task.learning_rate,
+            task.proximal_mu,
+            anchor=current.params if task.proximal_mu else None,
+            correction=None if task.correction is None else load_tree(self._params, task.correction),
+        )
+        means = ExampleMeans()
+        for number, rows in enumerate(task.batches(self.train_examples)):
+            current, loss = self._step(current, take(self._train, rows), number, settings)
+            # A sum in half precision would soon stop growing.
+            means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
+        if self._kept is not None:
+            self._kept.save([np.asarray(leaf) for leaf in jax.tree.leaves(current.optimizer_state)])
+        trained = weights_of(self._steps.in_model_dtypes(current.params), current.state)
+        return TrainingResult(trained, self.train_examples, metrics=means.result())
+
+    def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
+        self._batch_size = task.batch_size
+        return self.evaluate(weights)
+
+    def evaluate(self, weights: Weights) -> Evaluation:
+        return self._held_out.evaluate(*load_model(self._params, self._state, weights), self._batch_size)
+
+    def _start(self, weights: Weights, task: TrainingTask, seed: int) -> TrainState:
+        params, state = load_model(self._params, self._state, weights)
+        start = self._steps.start(params, reseeded(state, seed), task.learning_rate)
+        if self._kept is None:
+            return start
+        leaves, structure = jax.tree.flatten(start.optimizer_state)
+        kept = self._kept.load([np.asarray(leaf) for leaf in leaves])
+        return start._replace(optimizer_state=jax.tree.unflatten(structure, map(jax.numpy.array, kept)))
+
+    def _check_training(self) -> None:
+        """This computes only shapes."""
+        start = self._steps.start(self._params, self._state, 0.0)
+        jax.eval_shape(self._steps.step, start, take(self._train, slice(2)), 0, Settings(jax.random.key(0), 0.0))
+        if self._kept is None and has_schedule(start.optimizer_state):
+            self.context.warn(
+                "ScheduleRestarts",
+                "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",
+            )
+        if isinstance(self._params, Mapping) and "batch_stats" in self._params:
+            self.context.warn(
+                "StatisticsInParameters",
+                "`params` contains batch_stats, so training does not update them as running statistics; pass them as "
+                "`state`",
+            )
+
+    def _check_evaluation(self) -> None:
+        self._held_out.check(self._params, self._state)
+        # A subclass may measure in its own way.
+        if type(self).evaluate is JaxLearner.evaluate and self._held_out.is_in_training_mode(self._params, self._state):
+            self.context.warn(
+                "EvaluatedInTrainingMode",
+                "the held-out loss is that of the training's loss function, with its dropout or batch statistics; pass "
+                "`metrics`, a function that runs the model in evaluation mode",
+            )

@@ -1,0 +1,49 @@
+"""Calls the user's loss, which has one of several signatures."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+import jax
+
+from metisfl_learner.adapters.jax.examples import Examples
+from metisfl_learner.adapters.jax.weights import Tree
+
+
+class Loss:
+    """The user's function, as one from parameters, state, batch and random key to the loss and the next state."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        self._takes_rng = "rng" in inspect.signature(function).parameters
+
+    def __call__(self, params: Tree, state: Tree, batch: Examples, key: Any) -> tuple[Any, Tree]:
+        rng = {"rng": key} if self._takes_rng else {}
+        result = self._function(*arguments(params, state, batch), **rng)
+        if state is None:
+            return result, None
+        if not isinstance(result, tuple | list) or len(result) != 2:
+            raise ValueError("with `state`, the loss function must return two values: the loss and the next state")
+        return result[0], result[1]
+
+    def is_in_training_mode(self, params: Tree, state: Tree, batch: Examples) -> bool:
+        """Whether it takes a random key or updates the state, as dropout and batch normalisation do in training."""
+        if self._takes_rng or state is None:
+            return self._takes_rng
+        updated: list[bool] = []
+
+        def trace(params: Tree, state: Tree, batch: Examples) -> None:
+            before = jax.tree.leaves(state)
+            after = jax.tree.leaves(self(params, state, batch, None)[1])
+            updated.extend(new is not old for new, old in zip(after, before, strict=False))
+
+        jax.eval_shape(trace, params, state, batch)
+        return any(updated)
+
+
+def arguments(params: Tree, state: Tree, batch: Examples) -> tuple[Any, ...]:
+    """The positional arguments of the user's `loss` and `metrics`."""
+    model = (params,) if state is None else (params, state)
+    return (*model, *batch) if isinstance(batch, tuple) else (*model, batch)

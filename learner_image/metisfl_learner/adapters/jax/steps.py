@@ -1,0 +1,88 @@
+"""One step of training, as a pure function that JAX compiles."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple, TypeAlias
+
+import jax
+import numpy as np
+
+from metisfl_learner.adapters.jax.examples import Examples
+from metisfl_learner.adapters.jax.loss import Loss
+from metisfl_learner.adapters.jax.weights import Tree
+
+Optimizer: TypeAlias = Any
+"""An optax.GradientTransformation, or a function that makes one from a learning rate."""
+
+
+class TrainState(NamedTuple):
+    """What a step changes."""
+
+    params: Tree
+    """float16 parameters are float32 here: in float16, Adam's epsilon is zero and small updates are lost."""
+    state: Tree
+    optimizer_state: Tree
+
+
+class Settings(NamedTuple):
+    """What is constant during a task. It is an argument of the step, so that one compilation serves all tasks."""
+
+    key: Any
+    learning_rate: float
+    proximal_mu: float = 0.0
+    anchor: Tree = None
+    """FedProx: the parameters that the task began with."""
+    correction: Tree = None
+    """SCAFFOLD: what is added to each gradient."""
+
+
+class Steps:
+    """Trains parameters that have the structure and the dtypes of `like`."""
+
+    def __init__(self, like: Tree, loss: Loss, optimizer: Optimizer) -> None:
+        self._dtypes = jax.tree.map(lambda leaf: leaf.dtype, like)
+        self._loss = loss
+        self._optimizer = optimizer if callable(optimizer) else lambda learning_rate: optimizer
+
+    def start(self, params: Tree, state: Tree, learning_rate: float) -> TrainState:
+        """The state before the first step, with a new optimiser."""
+        params = jax.tree.map(lambda leaf: leaf.astype(np.float32) if leaf.dtype == np.float16 else leaf, params)
+        return TrainState(params, state, self._optimizer(learning_rate).init(params))
+
+    def in_model_dtypes(self, params: Tree) -> Tree:
+        """The parameters of a TrainState as the model has them."""
+        return jax.tree.map(lambda leaf, dtype: leaf.astype(dtype), params, self._dtypes)
+
+    def step(self, current: TrainState, batch: Examples, number: int, settings: Settings) -> tuple[TrainState, Any]:
+        """The state after step `number` of a task, and the batch's loss."""
+        (loss, state), gradients = self.gradients(current, batch, jax.random.fold_in(settings.key, number))
+        return self.update(current._replace(state=state), gradients, settings), loss
+
+    def gradients(self, current: TrainState, batch: Examples, key: Any) -> tuple[tuple[Any, Tree], Tree]:
+        """The batch's loss with the model's next state, and the gradients of that loss."""
+
+        def loss(params: Tree) -> tuple[Any, Tree]:
+            return self._loss(self.in_model_dtypes(params), current.state, batch, key)
+
+        return jax.value_and_grad(loss, has_aux=True)(current.params)
+
+    def update(self, current: TrainState, gradients: Tree, settings: Settings) -> TrainState:
+        """Add the terms of FedProx and SCAFFOLD to the gradients, and apply the optimiser."""
+        params, mu = current.params, settings.proximal_mu
+        if settings.anchor is not None:
+            gradients = jax.tree.map(lambda g, p, a: g + mu * (p - a), gradients, params, settings.anchor)
+        if settings.correction is not None:
+            gradients = jax.tree.map(lambda g, c: g + c.astype(g.dtype), gradients, settings.correction)
+        optimizer = self._optimizer(settings.learning_rate)
+        updates, optimizer_state = optimizer.update(gradients, current.optimizer_state, params)
+        params = jax.tree.map(lambda p, u: (p + u).astype(p.dtype), params, updates)
+        return TrainState(params, current.state, optimizer_state)
+
+
+def has_schedule(optimizer_state: Tree) -> bool:
+    """Whether an optimiser of Optax counts steps for a schedule."""
+
+    def is_schedule(node: Any) -> bool:
+        return type(node).__name__ in ("ScaleByScheduleState", "WrappedScheduleState")
+
+    return any(map(is_schedule, jax.tree.leaves(optimizer_state, is_leaf=is_schedule)))

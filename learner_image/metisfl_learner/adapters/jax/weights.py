@@ -1,0 +1,106 @@
+"""Pytrees as named arrays, and back.
+
+Random state, such as the key and the counter of `nnx.Dropout`, is not part of the model: it stays at the learner.
+"""
+
+from __future__ import annotations
+
+import warnings
+from typing import Any, TypeAlias
+
+import jax
+import numpy as np
+
+from metisfl_learner.learner import Array, Weights
+
+Tree: TypeAlias = Any
+"""A pytree of arrays: nested dictionaries, lists and the like."""
+
+STATE = "state"
+"""The prefix of the tensors that are not parameters."""
+
+
+def named_arrays(tree: Tree, prefix: str = "") -> dict[str, Array]:
+    """The arrays of a pytree by their paths, such as {"layers.0.bias": …}, after `prefix` and a dot."""
+    return {name: np.asarray(leaf) for name, leaf in _named_leaves(tree, prefix).items()}
+
+
+def weights_of(params: Tree, state: Tree) -> Weights:
+    """The tensors of a model. Raises ValueError if two have the same name."""
+    parameters, others = named_arrays(params), named_arrays(state, STATE)
+    if same := parameters.keys() & others.keys():
+        raise ValueError(f"'{min(same)}' is the name of a parameter and of an array in `state`: rename one of them")
+    return parameters | others
+
+
+def load_model(params: Tree, state: Tree, weights: Weights) -> tuple[Tree, Tree]:
+    """Pytrees like `params` and `state`, with the values of a trained model such as that of `metisfl.read_model`.
+
+    Raises ValueError if a tensor is missing or has another shape.
+    """
+    return load_tree(params, weights), load_tree(state, weights, STATE)
+
+
+def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
+    """`load_model` for a model without `state`. Warns if the trained model has some."""
+    unused = weights.keys() - _named_leaves(like, prefix).keys()
+    if not prefix and (state := [name for name in unused if name.partition(".")[0] == STATE]):
+        warnings.warn(
+            f"load_params does not load the model's state, such as '{min(state)}'. Use "
+            "`params, state = load_model(params, state, weights)`",
+            stacklevel=2,
+        )
+    return load_tree(like, weights, prefix)
+
+
+def load_tree(like: Tree, weights: Weights, prefix: str = "") -> Tree:
+    """The inverse of `named_arrays`. Random state is that of `like`."""
+    shapes = {name: np.shape(leaf) for name, leaf in _named_leaves(like, prefix).items()}
+    for name, shape in shapes.items():
+        if name not in weights:
+            raise ValueError(f"the trained model has no tensor '{name}'; build the model as the learners did")
+        if np.shape(weights[name]) != shape:
+            raise ValueError(f"tensor '{name}' has shape {np.shape(weights[name])} in the trained model, not {shape}")
+
+    def load(path: Any, leaf: Any) -> Any:
+        name = _name(prefix, path)
+        return jax.numpy.array(weights[name]) if name in shapes else leaf
+
+    return jax.tree_util.tree_map_with_path(load, like)
+
+
+def reseeded(state: Tree, seed: int) -> Tree:
+    """The state with `seed` folded into each of its random keys."""
+
+    def fold(leaf: Any) -> Any:
+        if not _is_key(leaf):
+            return leaf
+        if leaf.dtype == np.uint32 or not leaf.ndim:
+            return jax.random.fold_in(leaf, np.uint32(seed))
+        return jax.vmap(fold)(leaf)
+
+    return jax.tree.map(fold, state)
+
+
+def _named_leaves(tree: Tree, prefix: str) -> dict[str, Any]:
+    """Without random state."""
+    leaves, _ = jax.tree_util.tree_flatten_with_path(tree)
+    named = {_name(prefix, path): leaf for path, leaf in leaves}
+    if len(named) < len(leaves):
+        raise ValueError("arrays of the model have the same path: there must be no dots in the keys of its pytree")
+    keys = {name for name, leaf in named.items() if _is_key(leaf)}
+    # NNX keeps a counter next to each key.
+    random_state = keys | {"count".join(name.rsplit("key", 1)) for name in keys}
+    return {name: leaf for name, leaf in named.items() if name not in random_state}
+
+
+def _is_key(leaf: Any) -> bool:
+    """Whether this is a result of `jax.random.key`, or of the older `jax.random.PRNGKey`."""
+    if not hasattr(leaf, "dtype"):
+        return False
+    return jax.dtypes.issubdtype(leaf.dtype, jax.dtypes.prng_key) or (leaf.dtype == np.uint32 and leaf.shape == (2,))
+
+
+def _name(prefix: str, path: Any) -> str:
+    name = jax.tree_util.keystr(path, simple=True, separator=".")
+    return ".".join(part for part in (prefix, name) if part) or "params"
