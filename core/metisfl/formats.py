@@ -37,6 +37,10 @@ UNSENT_TENSORS = 2
 """Format of a state directory whose model has tensors that are not sent in every round, so the files of versions do not
 contain the whole model."""
 
+PUBLISHED_INPUT_NAMES = 3
+"""Format 2 with input names in the published files, for which older releases would compute other checksums. The tables
+are the same."""
+
 
 def _keep_unsent_tensors(database: sqlite3.Connection) -> None:
     """`unsent`: a message UnsentTensors and the file that belongs to it. `published`: the file of each version with all
@@ -50,7 +54,10 @@ def _keep_unsent_tensors(database: sqlite3.Connection) -> None:
     )
 
 
-STATE: Mapping[int, Callable[[sqlite3.Connection], None]] = {UNSENT_TENSORS: _keep_unsent_tensors}
+STATE: Mapping[int, Callable[[sqlite3.Connection], None]] = {
+    UNSENT_TENSORS: _keep_unsent_tensors,
+    PUBLISHED_INPUT_NAMES: lambda _: None,
+}
 """Migrations of `history.sqlite` by the format that each creates from the previous one, oldest first. Each runs in a
 transaction."""
 

@@ -372,6 +372,7 @@ class Conductor:
         self.connections.send(command.task.learner, message)
 
     async def _adopt(self, task: TaskId) -> None:
+        self.connections.take_input_names(task.learner)
         self._begin_with(await self._versions.adopt(task))
 
     async def _fetch_given_model(self, opening: Awaitable[BinaryIO]) -> BinaryIO | None:
@@ -386,6 +387,7 @@ class Conductor:
         assert self._given_model is not None
         ties, without_ties = learner.unsent.ties, self.connections.ties_are_known(learner.id)
         layout, unsent = learner.unsent.agreed(learner.layout, without_ties=without_ties)
+        self.connections.take_input_names(learner.id)
         file = await self._given_model
         if file is not None:
             with file:
@@ -394,7 +396,7 @@ class Conductor:
     def _begin_with(self, result: m.Event) -> None:
         """Version 0 has been committed, or could not be."""
         if self.committed.layout is not None:
-            self.connections.refuse_other_layouts()
+            self.connections.refuse_other_models()
             self.monitor.after_initial_model(self.federation.spec, self.committed.layout)
         self._handle(result)
         self.delivery.notify()

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import PARTIAL_MODELS, Need, refusal
+from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -95,15 +96,22 @@ class Connections:
         return learner
 
     def open_stream(
-        self, learner: Learner, ready: pb.Ready, layout: Layout, unsent: UnsentTensors = ALL_SENT
+        self,
+        learner: Learner,
+        ready: pb.Ready,
+        layout: Layout,
+        unsent: UnsentTensors = ALL_SENT,
+        names: InputNames = NO_NAMES,
     ) -> TaskStream:
         """The learner is ready for tasks. Raises StreamRefusedError if its model does not match the federation's."""
-        learner.layout, learner.unsent = layout, unsent
-        if message := self._layout_mismatch(learner):
+        learner.layout, learner.unsent, learner.input_names = layout, unsent, names
+        if message := self._mismatch(learner):
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
         if self.committed.layout is not None:
             self._note_declared(learner)
+            if self._add_input_names(learner):
+                self._refuse_mismatched(other for other in self.registry.present() if other.evaluator)
             # Share one object, because thousands of equal layouts would use more memory than the connections.
             learner.layout, learner.unsent = self.committed.layout, self.committed.unsent
         learner.train_examples, learner.test_examples = ready.train_examples, ready.test_examples
@@ -222,21 +230,50 @@ class Connections:
             self._end_stream(learner, StreamRefusedError(words))
             self._mark_lost(learner, words)
 
-    def refuse_other_layouts(self) -> None:
-        """The federation now has a layout. Learners with another one are refused."""
-        for learner in self.registry.present():
-            if message := self._layout_mismatch(learner):
+    def take_input_names(self, learner: str) -> None:
+        """Version 0 is made from this learner's model, so its input names become the federation's."""
+        if learner in self.registry.learners:
+            self.committed.input_names = self.registry.learners[learner].input_names
+
+    def refuse_other_models(self) -> None:
+        """The federation now has a model. Learners with another layout or other input names are refused."""
+        self._refuse_mismatched(
+            sorted(self.registry.present(), key=lambda learner: (learner.evaluator, learner.group, learner.ordinal))
+        )
+
+    def _refuse_mismatched(self, learners: Iterable[Learner]) -> None:
+        for learner in learners:
+            if message := self._mismatch(learner):
                 self._end_stream(learner, StreamRefusedError(message))
                 self._mark_lost(learner, message)
             else:
                 self._note_declared(learner)
+                self._add_input_names(learner)
+
+    def _add_input_names(self, learner: Learner) -> bool:
+        """Version 0 may come from a learner or a file without names. The first accepted learner that trains and has a
+        kind of names then sets it. Returns whether this one did."""
+        before = self.committed.input_names
+        if not learner.evaluator:
+            self.committed.input_names = before.extended_by(learner.input_names)
+        if learner.input_names == self.committed.input_names:
+            learner.input_names = self.committed.input_names  # one object for all, as for layouts
+        return self.committed.input_names is not before
 
     def _note_declared(self, learner: Learner) -> None:
         if self.declared is None and learner.layout is not None:
             self.declared = learner.layout, learner.unsent
 
-    def _layout_mismatch(self, learner: Learner) -> str | None:
+    def _mismatch(self, learner: Learner) -> str | None:
         """How a learner's model differs from the federation's; None if it does not, or if one is not known yet."""
+        if self.committed.layout is None:
+            return None
+        # Names come first: a missing column also changes the layout, and its name says more than a shape.
+        if differences := self.committed.input_names.difference(learner.input_names):
+            return "this learner has other input names than the federation: " + "; ".join(differences)
+        return self._layout_mismatch(learner)
+
+    def _layout_mismatch(self, learner: Learner) -> str | None:
         expected, unsent = self.committed.layout, self.committed.unsent
         if expected is None or learner.layout is None:
             return None

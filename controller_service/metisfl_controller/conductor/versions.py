@@ -78,9 +78,12 @@ class Versions:
         try:
             committed.take_layout(layout, unsent)
             frozen, allocate = committed.store.frozen, committed.allocate
-            model, unsent, skipped = await committed.in_store(
+            model, unsent, skipped, names = await committed.in_store(
                 lambda: read_given_model(file, layout, unsent, ties, allocate, frozen)
             )
+            if differences := names.difference(committed.input_names):
+                raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
+            committed.input_names = names.extended_by(committed.input_names)
             if skipped:
                 committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
             committed.take_layout(layout, unsent)
@@ -110,7 +113,7 @@ class Versions:
             version = await self.serving.encode(number, model, rule.control())
         except CodecError as error:
             return m.AggregationFailed(f"the given model: {error}")
-        stored = await committed.in_store(lambda: store.write_model(number, layout, model))
+        stored = await committed.in_store(lambda: store.write_model(number, layout, model, committed.input_names))
         record = RoundRecord(
             number=number,
             version=number,
@@ -139,6 +142,7 @@ class Versions:
             if state:
                 await self.engine.run(lambda: rule.restore(state))
             version = await self.serving.encode(stored.version, await self.committed.read_latest(), rule.control())
+            await self.committed.restore_input_names()
         except (OSError, ValueError) as error:
             raise StateError(f"cannot continue from version {stored.version}: {error}") from error
         self.serving.begin(stored, version, keep_base=rule.needs_base)
@@ -240,7 +244,7 @@ class Versions:
         writing = asyncio.ensure_future(
             self.committed.in_store(
                 lambda: (
-                    store.write_model(command.number, layout, model),
+                    store.write_model(command.number, layout, model, self.committed.input_names),
                     store.write_rule_state(command.number, rule.state()),
                 )
             )

@@ -32,6 +32,7 @@ def request_routes(conductor: Conductor) -> APIRouter:
             ties=dict(committed.unsent.ties),
             declared=[tensor.name for tensor in declared.tensors] if declared else [],
             declared_ties=dict(unsent.ties),
+            input_names=committed.input_names.to_json(),
         )
 
     @routes.put("/v1/tensors/frozen", summary="Replace the frozen tensors by those in the body", status_code=204)

@@ -18,6 +18,7 @@ from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import secure_aggregation_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
+from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS, MAX_HELD_TASKS, PROTOCOL_VERSION
 from metisfl.wire.rpc import AGGREGATOR
@@ -122,7 +123,8 @@ class Servicer:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
         try:
             layout, unsent = Layout.from_proto(ready.layout), UnsentTensors.from_proto(ready.unsent)
-            return self._conductor.connections.open_stream(learner, ready, layout, unsent)
+            names = InputNames.from_proto(ready.input_names)
+            return self._conductor.connections.open_stream(learner, ready, layout, unsent, names)
         except LayoutError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"the learner's model: {error}")
         except StreamRefusedError as error:

@@ -12,7 +12,9 @@ from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.termination import MetricSource
+from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.model_files import input_names_in
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -25,6 +27,7 @@ from metisfl_controller.rounds.messages import RecordMetrics
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
+from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.store import Store
@@ -44,6 +47,8 @@ class CommittedState:
         self.layout: Layout | None = None
         """The tensors that are sent in every round."""
         self.unsent = ALL_SENT
+        self.input_names: InputNames = NO_NAMES
+        """What learners must agree with. Each version's file stores them."""
         self.uploads: Sections | None = None
         """The sections of training results, once the layout is known."""
         self.downloads: Sections | None = None
@@ -102,6 +107,12 @@ class CommittedState:
         await self.in_store(lambda: self.store.check_published(stored))
         return await self.in_store(lambda: self.store.read(stored, layout, self.allocate))
 
+    async def restore_input_names(self) -> None:
+        """Take them from the newest version's file. Raises StateError, OSError and ValueError."""
+        assert self.latest is not None
+        path = self.store.path(self.latest)
+        self.input_names = input_names_in(await self.in_store(lambda: read_metadata(path)))
+
     async def read_rule_state(self) -> dict[str, Buffer]:
         """The state of the aggregation rule for the newest version. Raises StateError."""
         assert self.latest is not None
@@ -148,7 +159,7 @@ class CommittedState:
         task.frozen_sha256 = bytes.fromhex(self.unsent.frozen_sha256)
 
     async def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors) -> StoredVersion:
-        return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent))
+        return await self.in_store(lambda: self.store.commit_initial(layout, model, unsent, self.input_names))
 
     async def replace_frozen(self, file: BinaryIO) -> None:
         """See `frozen_replacement`. Raises ValueError and StateError."""

@@ -10,8 +10,10 @@ from typing import Any, BinaryIO, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Buffer, Layout, TensorSpec, is_float
 from metisfl.wire.limits import MAX_TENSOR_NAME
+from metisfl.wire.model_files import input_names_in
 from metisfl.wire.tensor_files import mapped, pieces, read_header
 from metisfl.wire.unsent import FrozenTensors, UnsentTensors
 from metisfl_controller.state.models import Allocate, write_tensors
@@ -25,6 +27,7 @@ class GivenModel(NamedTuple):
     unsent: UnsentTensors
     skipped: str
     """Says which of the file's tensors the learners' model does not have; empty if there are none."""
+    input_names: InputNames
 
 
 def read_given_model(
@@ -36,9 +39,11 @@ def read_given_model(
     expected = unsent.whole(layout)
     try:
         arrays = mapped(file, only={*expected, *ties})
+        header = read_header(file)
+        names = input_names_in(header.metadata or {})
         surplus = [
             f"tensor {name[:MAX_TENSOR_NAME]!r} is not part of the learners' model"
-            for name in read_header(file).locations
+            for name in header.locations
             if name not in arrays
         ]
     except (ValueError, TypeError) as error:
@@ -57,7 +62,7 @@ def read_given_model(
         sha256, nbytes = write_tensors(frozen, tensors, {})
         unsent = replace(unsent, frozen=FrozenTensors(unsent.frozen.layout, sha256, nbytes))
     model = layout.pack({tensor.name: arrays[tensor.name] for tensor in layout.tensors}, allocate(layout.nbytes))
-    return GivenModel(model, unsent, _listed(surplus))
+    return GivenModel(model, unsent, _listed(surplus), names)
 
 
 def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, allocate: Allocate) -> Buffer:

@@ -17,13 +17,11 @@ from typing import Any, BinaryIO
 
 from metisfl.archive.manifest import FROZEN_FILE
 from metisfl.wire.layout import Layout, TensorSpec
+from metisfl.wire.model_files import published_metadata
 from metisfl.wire.tensor_files import PIECE_BYTES, header, nbytes_of, read_header, widest_first
 from metisfl.wire.unsent import UnsentTensors
+from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import PublishedFile
-
-# The metadata that PyTorch programs write. Transformers refuses files without it.
-_METADATA = {"format": "pt"}
-
 
 _BUFFER_BYTES = 1 << 20
 
@@ -54,18 +52,20 @@ class PublishedForm:
             *(tensor.name for tensor in travelling),
             *self._travelling_ties,
         ]
-        self._header = header([whole[name] for name in names], _METADATA)
+        self._tensors = [whole[name] for name in names]
         self._frozen_header = header(frozen, {})
         self._frozen_bytes = _total(frozen)
         self._tied_bytes = _total(whole[name] for name in self._frozen_ties)
-        self._nbytes = len(self._header) + _total(whole.values())
-        self._begun: Any = None
-        """The hash of everything before the first tensor that is sent in every round."""
+        self._tensor_bytes = _total(whole.values())
+        self._begun: dict[bytes, Any] = {}
+        """For each header, the hash of everything before the first tensor that is sent in every round. Headers only
+        differ in the input names, which rarely change."""
 
     def open(self, version: Path) -> BinaryIO:
         """The published file of a version, for reading. Raises OSError or ValueError."""
+        head = self._header(version)
         with ExitStack() as undo:
-            spans = [_Span(io.BytesIO(self._header), 0, len(self._header))]
+            spans = [_Span(io.BytesIO(head), 0, len(head))]
             if self._frozen is not None:
                 spans += self._spans(undo.enter_context((self._directory / FROZEN_FILE).open("rb")), self._frozen_ties)
             spans += self._spans(undo.enter_context(version.open("rb")), self._travelling_ties)
@@ -75,18 +75,23 @@ class PublishedForm:
     def describe(self, version: Path) -> PublishedFile:
         """Reads the version's file, and the first time also the frozen tensors, whose checksum must be the committed
         one. Raises OSError or ValueError."""
+        head = self._header(version)
+        nbytes = len(head) + self._tensor_bytes
         with self.open(version) as file:
-            if self._begun is None:
-                self._begun = self._begin(file)
-            digest = self._begun.copy()
-            start = file.seek(len(self._header) + self._frozen_bytes + self._tied_bytes)
-            for piece in _read(file, self._nbytes - start):
+            if head not in self._begun:
+                self._begun[head] = self._begin(head, file)
+            digest = self._begun[head].copy()
+            start = file.seek(len(head) + self._frozen_bytes + self._tied_bytes)
+            for piece in _read(file, nbytes - start):
                 digest.update(piece)
-        return PublishedFile(digest.hexdigest(), self._nbytes)
+        return PublishedFile(digest.hexdigest(), nbytes)
 
-    def _begin(self, file: BinaryIO) -> Any:
-        digest, own = hashlib.sha256(self._header), hashlib.sha256(self._frozen_header)
-        file.seek(len(self._header))
+    def _header(self, version: Path) -> bytes:
+        return header(self._tensors, published_metadata(read_metadata(version)))
+
+    def _begin(self, head: bytes, file: BinaryIO) -> Any:
+        digest, own = hashlib.sha256(head), hashlib.sha256(self._frozen_header)
+        file.seek(len(head))
         for piece in _read(file, self._frozen_bytes):
             digest.update(piece)
             own.update(piece)

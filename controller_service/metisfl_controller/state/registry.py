@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
+from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 
@@ -69,6 +70,7 @@ class Learner:
     layout: Layout | None = None
     """The tensors that are sent in every round, including additional names of tied tensors."""
     unsent: UnsentTensors = ALL_SENT
+    input_names: InputNames = NO_NAMES
     partial_models: bool = False
     """Whether its release supports unsent tensors."""
 
@@ -184,6 +186,7 @@ class Registry:
         learner.last_seen, learner.framework = now, framework
         learner.ready, learner.activity, learner.progress = False, "Idle", 0.0
         learner.unresponsive, learner.downloaded_at = False, None
+        learner.input_names = NO_NAMES
         self._by_lease[learner.lease] = learner
         return learner
 

@@ -29,7 +29,9 @@ from metisfl.host.durability import make_directory
 from metisfl.proto.v1 import model_pb2
 from metisfl.spec import Federation
 from metisfl.spec.termination import MetricSource
+from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
+from metisfl.wire.model_files import version_metadata
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
@@ -321,11 +323,13 @@ class Store:
 
     # ---- writing
 
-    def commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors = ALL_SENT) -> StoredVersion:
+    def commit_initial(
+        self, layout: Layout, model: Buffer, unsent: UnsentTensors = ALL_SENT, names: InputNames = NO_NAMES
+    ) -> StoredVersion:
         """Commit version 0, the layout of all versions, and the unsent tensors. The file with the frozen tensors must
         already exist."""
         self._versions.use(layout, unsent)
-        stored = self._write(0, layout, model)
+        stored = self._write(0, layout, model, names)
         with self._transaction():
             self._database.execute("UPDATE federation SET layout = ?", (layout.to_proto().SerializeToString(),))
             self._versions.insert_unsent(unsent)
@@ -343,11 +347,11 @@ class Store:
                 [(file.sha256, version) for version, file in published.items() if file is not None],
             )
 
-    def write_model(self, version: int, layout: Layout, model: Buffer) -> StoredVersion:
+    def write_model(self, version: int, layout: Layout, model: Buffer, names: InputNames = NO_NAMES) -> StoredVersion:
         """Write the file of a version that will be committed."""
         if not self._checkpoints:
             return StoredVersion(version, "", 0, time.time(), False)
-        return self._write(version, layout, model)
+        return self._write(version, layout, model, names)
 
     def write_rule_state(self, version: int, state: Mapping[str, Buffer]) -> StoredState | None:
         """Write the state of the aggregation rule for a version that will be committed, if it has any."""
@@ -418,10 +422,9 @@ class Store:
         with self._database:
             yield
 
-    def _write(self, version: int, layout: Layout, model: Buffer) -> StoredVersion:
-        metadata = {"metisfl.version": str(version), "metisfl.layout": layout.digest}
+    def _write(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
         path = self.directory / "models" / model_file(version)
-        sha256, size = write_model(path, layout, model, metadata)
+        sha256, size = write_model(path, layout, model, version_metadata(version, layout, names))
         return StoredVersion(version, sha256, size, time.time(), True, self._versions.describe(path))
 
     def _prune(self, keep: Set[int]) -> None:

@@ -6,10 +6,12 @@ import sqlite3
 from pathlib import Path
 from typing import BinaryIO
 
-from metisfl.formats import UNSENT_TENSORS, migrate_state, state_format
+from metisfl.formats import PUBLISHED_INPUT_NAMES, UNSENT_TENSORS, migrate_state, state_format
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.layout import Layout
+from metisfl.wire.model_files import input_names_in
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.published import PublishedForm
 from metisfl_controller.state.records import PublishedFile, StoredVersion
 
@@ -77,6 +79,8 @@ class VersionTable:
             (stored.version, stored.file, stored.sha256, stored.bytes, stored.created_at, stored.stored),
         )
         if stored.whole is not None:
+            if input_names_in(read_metadata(self._directory / stored.file)):
+                migrate_state(self._database, PUBLISHED_INPUT_NAMES)
             self._database.execute(
                 "INSERT INTO published (version, sha256, bytes) VALUES (?, ?, ?)",
                 (stored.version, stored.whole.sha256, stored.whole.bytes),

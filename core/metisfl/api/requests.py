@@ -97,6 +97,7 @@ class TensorsDocument(_Document):
         default=[], description="All tensors that are not frozen, as the learners list them; empty until one is ready"
     )
     declared_ties: dict[str, str] = Field(default={}, description="The learners' ties, also those that are sent twice")
+    input_names: str = Field(default="{}", description="Columns, classes and vocabularies, as in model files: JSON")
 
     @property
     def sent_as(self) -> dict[str, str]:

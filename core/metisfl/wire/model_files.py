@@ -52,6 +52,13 @@ def version_metadata(version: int, layout: Layout, input_names: InputNames) -> d
     return metadata
 
 
+def published_metadata(of_version: Mapping[str, str]) -> dict[str, str]:
+    """The metadata for a file that has a version's tensors and the unsent ones. Its checksum is stored, so the result
+    for a given version must never change."""
+    # PyTorch programs write this format, and Transformers refuses files without it.
+    return {"format": "pt", **{key: value for key, value in of_version.items() if key == _INPUT_NAMES}}
+
+
 def input_names_in(metadata: Mapping[str, str]) -> InputNames:
     """The input names in a file's metadata. Raises LayoutError if they are invalid."""
     return InputNames.from_json(metadata[_INPUT_NAMES]) if _INPUT_NAMES in metadata else NO_NAMES

@@ -12,6 +12,7 @@ from metisfl.api.requests import EndRequest, RequestedRoundDocument
 from metisfl.api.transport import http_client
 from metisfl.federation.site_terms import SiteTerms
 from metisfl.variables import LearnerVariable as Variable
+from metisfl.wire.input_names import InputNames
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.aggregator.group import Group, GroupError, is_complete
 from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client
@@ -52,6 +53,7 @@ class Aggregator(Learner):
         self.test_examples = sum(learner.test_examples for learner in status.learners) or int(not is_complete(status))
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}
+        self.input_names = InputNames.from_json(tensors.input_names).lists
         untrained = set(tensors.not_trainable)
         self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
         # Earlier releases removed a group's version 0 like any other old version.

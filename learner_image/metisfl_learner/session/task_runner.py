@@ -119,6 +119,7 @@ class TaskRunner:
                 test_examples=description.test_examples,
                 layout=description.layout.to_proto(),
                 unsent=description.unsent.to_proto() if description.unsent else None,
+                input_names=description.input_names.to_proto(),
                 held_tasks=held,
                 running_task=running,
             )

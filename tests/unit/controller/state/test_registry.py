@@ -13,6 +13,7 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import logger
 from metisfl.spec import parse_federation
 from metisfl.spec.federation import FederationSpec
+from metisfl.wire.input_names import NO_NAMES
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT
 from metisfl_controller.conductor.connections import Connections
@@ -161,8 +162,8 @@ def test_only_learners_of_another_layout_are_refused(registry: Registry) -> None
     for ordinal, layout in enumerate((mine, other)):
         registry.join("a", ordinal, "", now=0.0).layout = layout
     registry.join("b-c", 0, "", now=0.0)
-    committed: Any = SimpleNamespace(layout=mine, unsent=ALL_SENT, without_ties=False)
-    Connections(registry, committed, lambda event: None, lambda: 0.0, logger("test")).refuse_other_layouts()
+    committed: Any = SimpleNamespace(layout=mine, unsent=ALL_SENT, without_ties=False, input_names=NO_NAMES)
+    Connections(registry, committed, lambda event: None, lambda: 0.0, logger("test")).refuse_other_models()
     assert [learner.id for learner in registry.present()] == ["a-0", "b-c-0"]
 
 
