@@ -27,6 +27,7 @@ nav:
       - Protocols: protocols.md
       - Topologies: topologies.md
       - Selection and termination: selection.md
+      - Evaluation: evaluation.md
       - Aggregation: aggregation.md
       - Robust aggregation: robustness.md
       - Codecs: codecs.md

@@ -47,6 +47,9 @@ shareErrors: false
 # Whether the federation may store and show this site's own metrics. If not, they only count in the federation's means.
 shareMetrics: true
 
+# Whether to send the sums behind pooled metrics, such as the number of examples in each class.
+shareSums: true
+
 persistence:
   # Size of each learner's volume. It stores, among other things, the learner's certificate, so that it does not have to
   # enrol again.

@@ -188,6 +188,12 @@ class LearnerVariable(Variable):
         "shows them",
         "`true`",
     )
+    SHARE_SUMS = (
+        "METISFL_SHARE_SUMS",
+        "`false`: do not send the sums of [pooled metrics](evaluation.md#pooled-metrics), which then lack this "
+        "learner's examples",
+        "`true`",
+    )
     IDENTITY = (
         "METISFL_IDENTITY",
         "file with this learner's [identity key](privacy.md#identity-keys), a private key of OpenSSH; needs "

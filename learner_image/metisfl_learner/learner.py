@@ -261,6 +261,10 @@ class Evaluation:
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
     """For metrics that were computed on only some of the examples: how many, which is then their weight."""
 
+    sums: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
+    """For metrics that are not means over examples, such as F1: see `metisfl_learner.pooling`. The controller computes
+    them from the totals of all learners. Sums are not masked by secure aggregation."""
+
 
 class Learner(ABC):
     """Base class of learners. Subclass it, or use one of the adapters.

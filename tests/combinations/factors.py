@@ -65,6 +65,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
     "evaluator": _outside_of_spec("no", "yes"),
     "baseline": {"no": {}, "yes": {"evaluation.localBaseline": True}},
     "undefined_metric": _outside_of_spec("no", "yes"),
+    "pooled": _outside_of_spec("no", "yes"),
     "fault": _outside_of_spec("no", "failing", "slow"),
     "interruption": _outside_of_spec("no", "resume", "restore"),
 }

@@ -17,6 +17,7 @@ from metisfl_learner import Capability, Evaluation, Learner, LearnerContext, Tra
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.connection import transfers
 from metisfl_learner.learner import Weights
+from metisfl_learner.pooling import PooledMetrics
 from tests.combinations import model
 from tests.combinations.factors import parse
 from tests.combinations.journal import Journal, learner_name
@@ -72,7 +73,12 @@ class CombinationLearner(Learner):
         return TrainingResult(trained, self.train_examples, batches, metrics)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        return Evaluation(self.test_examples, model.metrics(self._plan, self._name, self._read(weights)))
+        values, pooled = self._read(weights), PooledMetrics(["f1", "r2"] if self._plan.has("pooled") else [])
+        if pooled.names:
+            targets, predicted = model.predictions(self._plan, self._name, values)
+            pooled.add_values(targets, predicted)
+            pooled.add_decisions(targets > 0, predicted > 0)
+        return Evaluation(self.test_examples, model.metrics(self._plan, self._name, values), sums=pooled.sums)
 
     def _read(self, weights: Weights) -> np.ndarray:
         """The trainable values. Records if the frozen or tied tensors, or the dtypes, are not the federation's."""

@@ -80,3 +80,9 @@ def metrics(plan: Plan, learner: str, values: np.ndarray, prefix: str = "") -> d
         f"{prefix}loss": float(np.mean((values - data) ** 2)) + 10 * (member_of(learner) == SPECIAL),
         f"{prefix}score": math.nan if undefined else float(values @ data),
     }
+
+
+def predictions(plan: Plan, learner: str, values: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Targets and predictions for pooled metrics. Their signs are the classes."""
+    rows = slice(ZEROS, ZEROS + 5 + 3 * [*plan.learners, EVALUATOR].index(learner))
+    return _vector(learner)[rows], values[rows]

@@ -57,6 +57,9 @@ spec:
             {{- if not .Values.shareMetrics }}
             - --no-report
             {{- end }}
+            {{- if not .Values.shareSums }}
+            - --no-sums
+            {{- end }}
             {{- with .Values.entrypoint }}
             - --entrypoint={{ . }}
             {{- end }}

@@ -13,6 +13,7 @@ from typing import BinaryIO, assert_never
 from metisfl.api import FederationState
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
+from metisfl.pooled_metrics import sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType
@@ -284,7 +285,9 @@ class Conductor:
             {metric.name: metric.value for metric in evaluation.metrics},
             {metric.name: metric.value for metric in evaluation.local_baseline},
             evaluation.only_for_means,
-            {metric.name: metric.examples for metric in evaluation.metrics if metric.examples},
+            {metric.name: metric.examples for metric in evaluation.metrics if metric.examples}
+            | {sums.name: sums.examples for sums in evaluation.sums if sums.examples},
+            {sums.name: sums_of(sums.name, sums.values) for sums in evaluation.sums},
         )
         if learner.evaluator:
             learner.message = ""
@@ -414,7 +417,7 @@ class Conductor:
             self.metrics.model_metric(name, mean.value, known.source)
         for learner, report in known.reports.items():
             if not report.only_for_means:
-                self.metrics.learner_metrics(learner, report.metrics)
+                self.metrics.learner_metrics(learner, report.own_metrics)
         await self.committed.record_metrics(known)
         shown = {name: round(mean.value, 6) for name, mean in known.means.items()}
         self._log.info("evaluated", extra={"version": known.version, "by": known.source, **shown})

@@ -15,6 +15,7 @@ from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl_controller.aggregation.registry import rule_classes
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.policies.termination.target import Target
+from metisfl_controller.rounds.values.evaluation import totals
 from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.registry import Registry
@@ -94,6 +95,7 @@ class Monitor:
                 self._check_contribution(learner)
 
     def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
+        self._check_sums(known)
         if known.version > 0 or not known.conclusive or target is None or target.source is not known.source:
             return
         if target.metric in known.means and target.met_by(known.means[target.metric].value):
@@ -102,6 +104,18 @@ class Monitor:
                 f"version 0 has reached {target} before any training; check termination.targetMetric and the "
                 "held-out data",
             )
+
+    def _check_sums(self, known: m.RecordMetrics) -> None:
+        reason = WarningReason.POOLED_METRICS_INCOMPLETE
+        reports = {learner: report for learner, report in known.reports.items() if report.examples > 0}
+        pooled = {name for report in reports.values() for name in report.sums}
+        for learner, report in reports.items():
+            if missing := sorted(pooled - report.sums.keys()):
+                message = f"its examples are not in {', '.join(missing)}: it sent no sums for them"
+                self._warnings.add(reason, message, learner=learner, round=known.version)
+        if unequal := sorted(pooled - totals(reports.values()).keys()):
+            message = f"{', '.join(unequal)} cannot be computed: learners have different numbers of classes or outputs"
+            self._warnings.add(reason, message, round=known.version)
 
     def before_end(self) -> None:
         if self._committed.contributions:

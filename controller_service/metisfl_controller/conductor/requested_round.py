@@ -12,12 +12,13 @@ from metisfl.api.requests import (
     TrainingSummary,
 )
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.termination import MetricSource
 from metisfl.wire.layout import Buffer
 from metisfl.wire.training import TrainingSettings
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
-from metisfl_controller.rounds.values.evaluation import Mean
+from metisfl_controller.rounds.values.evaluation import Mean, Total
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request
@@ -79,6 +80,7 @@ class RequestedRound:
     def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
         """`status`: that of the current round."""
         metrics = {} if self.base_version is None else committed.version_metrics.get(self.base_version, {})
+        version, totals = committed.totals.get(MetricSource.LEARNERS, (None, {}))
         return RequestedRoundDocument(
             id=self.asked.id,
             ended=self.ended,
@@ -86,15 +88,21 @@ class RequestedRound:
             participants=status.participants if status else 0,
             contributions=status.contributions if status else 0,
             evaluate=self.asked.evaluate,
-            evaluation=_evaluation(metrics) if metrics else None,
+            evaluation=_evaluation(metrics, totals if version == self.base_version else {}) if metrics else None,
             warnings=list(committed.warnings) if self.ended else [],
             result=_result(self.record) if self.record else None,
         )
 
 
-def _evaluation(means: Mapping[str, Mean]) -> EvaluationSummary:
-    examples = max(mean.examples for mean in means.values())
-    return EvaluationSummary(examples=examples, metrics=_values(means), metric_examples=_partial(means, examples))
+def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> EvaluationSummary:
+    means = {name: mean for name, mean in metrics.items() if not mean.pooled}
+    examples = max(mean.examples for mean in metrics.values())
+    return EvaluationSummary(
+        examples=examples,
+        metrics=_values(means),
+        sums={name: total.sums.tolist() for name, total in totals.items()},
+        metric_examples=_partial(means, examples) | _partial(totals, examples),
+    )
 
 
 def _result(record: RoundRecord) -> TrainingSummary:
@@ -114,5 +122,5 @@ def _values(means: Mapping[str, Mean]) -> dict[str, float]:
     return {name: mean.value for name, mean in means.items()}
 
 
-def _partial(means: Mapping[str, Mean], examples: int) -> dict[str, int]:
+def _partial(means: Mapping[str, Mean | Total], examples: int) -> dict[str, int]:
     return {name: mean.examples for name, mean in means.items() if mean.examples < examples}

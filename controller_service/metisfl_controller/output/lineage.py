@@ -68,7 +68,7 @@ def _version(version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], 
         "sha256": version.published.sha256,
         "bytes": version.published.bytes,
         "createdAt": _time(version.created_at),
-        "metrics": {name: {"value": mean.value, "examples": mean.examples} for name, mean in sorted(means.items())},
+        "metrics": {name: asdict(mean) for name, mean in sorted(means.items())},
     }
 
 

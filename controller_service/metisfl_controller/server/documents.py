@@ -8,6 +8,7 @@ from typing import Any
 
 from metisfl.api import (
     ActivityDocument,
+    ConfusionMatrix,
     EvaluationDocument,
     EvaluatorDocument,
     FederationDocument,
@@ -22,6 +23,7 @@ from metisfl.api import (
     UpdateDocument,
 )
 from metisfl.api.reasons import RunReason
+from metisfl.pooled_metrics import CONFUSION_MATRIX
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
@@ -72,6 +74,7 @@ def federation_document(conductor: Conductor, published_version: StoredVersion |
         desired_evaluators=conductor.registry.desired_evaluators,
         metrics=_newest(committed.version_metrics, published),
         evaluator_metrics=_newest(committed.evaluator_metrics, published),
+        confusion_matrices=_confusion_matrices(committed),
         global_model=GlobalModel(
             version=latest.version,
             sha256=latest.published.sha256,
@@ -256,6 +259,14 @@ def _refusals(conductor: Conductor, *, evaluators: bool) -> list[dict[str, Any]]
     ]
 
 
+def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
+    return [
+        ConfusionMatrix(version=version, source=source, counts=[list(map(round, row)) for row in total.sums.tolist()])
+        for source, (version, totals) in committed.totals.items()
+        if (total := totals.get(CONFUSION_MATRIX))
+    ]
+
+
 def _newest(metrics: Mapping[int, Mapping[str, Mean]], published: int | None) -> list[MetricValue]:
     """Metrics of the published version, or else of the newest evaluated one."""
     return _values(metrics, published if published is not None else max(metrics, default=None))
@@ -265,7 +276,7 @@ def _values(metrics: Mapping[int, Mapping[str, Mean]], version: int | None) -> l
     if version is None:
         return []
     return [
-        MetricValue(name=name, value=mean.value, version=version, examples=mean.examples)
+        MetricValue(name=name, value=mean.value, version=version, examples=mean.examples, pooled=mean.pooled)
         for name, mean in sorted(metrics.get(version, {}).items())
     ]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Set
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import BinaryIO, TypeVar
 
 from metisfl.api.warnings import WarningReason
@@ -24,7 +25,7 @@ from metisfl_controller.open_files import wait_for_free_files
 from metisfl_controller.rounds.bookkeeping.selector import History
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.messages import RecordMetrics
-from metisfl_controller.rounds.values.evaluation import Mean
+from metisfl_controller.rounds.values.evaluation import Mean, Total, totals
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
 from metisfl_controller.state.models import read_metadata
@@ -58,6 +59,8 @@ class CommittedState:
         """Metrics of every evaluated version, from learners."""
         self.evaluator_metrics: dict[int, dict[str, Mean]] = {}
         """The same from evaluators."""
+        self.totals: dict[MetricSource, tuple[int, dict[str, Total]]] = {}
+        """For each source, the newest version that it has evaluated, and the totals of its pooled metrics."""
         self.observed: list[Observed] = []
         """Conclusive metrics that earlier controllers recorded, except for their last version."""
         self.contributions: dict[str, int] = {}
@@ -92,6 +95,9 @@ class CommittedState:
             await self.save_warnings()
         self.version_metrics = await self.in_store(self.store.metrics)
         self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
+        for source in MetricSource:
+            if (version := max(self.metrics_of(source), default=None)) is not None:
+                self.totals[source] = version, await self.in_store(partial(self.store.totals, version, source))
         if snapshot.latest is not None:
             newest = snapshot.latest.version
             self.observed = await self.in_store(lambda: self.store.observed(newest))
@@ -174,9 +180,13 @@ class CommittedState:
         await self.in_store(lambda: self.store.commit_round(stored, record, state, keep, warnings))
         self._count(record)
 
+    def metrics_of(self, source: MetricSource) -> dict[int, dict[str, Mean]]:
+        return self.version_metrics if source is MetricSource.LEARNERS else self.evaluator_metrics
+
     async def record_metrics(self, known: RecordMetrics) -> None:
-        of_source = self.version_metrics if known.source is MetricSource.LEARNERS else self.evaluator_metrics
-        of_source[known.version] = dict(known.means)
+        self.metrics_of(known.source)[known.version] = dict(known.means)
+        if known.source not in self.totals or known.version >= self.totals[known.source][0]:
+            self.totals[known.source] = known.version, totals(known.reports.values())
         await self.in_store(
             lambda: self.store.record_metrics(known.version, known.means, known.source, known.conclusive, known.reports)
         )

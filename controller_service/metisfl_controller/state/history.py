@@ -6,16 +6,17 @@ import json
 import sqlite3
 from collections.abc import Mapping
 
+from metisfl.pooled_metrics import sums_of
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.records import LearnerEvaluation, RoundRecord
 
 
 class RoundHistory:
-    """The tables `rounds`, `participants`, `tasks`, `evaluations` and `learner_evaluations`. Inserts are part of the
-    caller's transaction."""
+    """The tables `rounds`, `participants`, `tasks`, `evaluations`, `metric_totals` and `learner_evaluations`. Inserts
+    are part of the caller's transaction."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
@@ -23,11 +24,20 @@ class RoundHistory:
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
         """Metrics of every evaluated version, from learners or evaluators."""
         found: dict[int, dict[str, Mean]] = {}
-        for version, name, value, examples in self._database.execute(
-            "SELECT version, name, value, examples FROM evaluations WHERE source = ? ORDER BY version, name", (source,)
+        for version, name, value, examples, pooled in self._database.execute(
+            "SELECT version, name, value, evaluations.examples, sums IS NOT NULL FROM evaluations "
+            "LEFT JOIN metric_totals USING (version, source, name) WHERE source = ? ORDER BY version, name",
+            (source,),
         ):
-            found.setdefault(version, {})[name] = Mean(value, examples)
+            found.setdefault(version, {})[name] = Mean(value, examples, bool(pooled))
         return found
+
+    def totals(self, version: int, source: MetricSource) -> dict[str, Total]:
+        """The totals of a version's pooled metrics."""
+        rows = self._database.execute(
+            "SELECT name, sums, examples FROM metric_totals WHERE version = ? AND source = ?", (version, source)
+        )
+        return {name: Total(sums_of(name, json.loads(sums)), examples) for name, sums, examples in rows}
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first."""
@@ -151,7 +161,7 @@ class RoundHistory:
                     version,
                     learner,
                     report.examples,
-                    json.dumps(dict(report.metrics)),
+                    json.dumps(report.own_metrics),
                     json.dumps(dict(report.local_baseline)),
                 )
                 for learner, report in reports.items()
@@ -159,8 +169,23 @@ class RoundHistory:
             ],
         )
 
-    def insert_metrics(self, version: int, means: Mapping[str, Mean], source: MetricSource, conclusive: bool) -> None:
+    def insert_metrics(
+        self,
+        version: int,
+        means: Mapping[str, Mean],
+        totals: Mapping[str, Total],
+        source: MetricSource,
+        conclusive: bool,
+    ) -> None:
         """Replaces earlier values of the same metrics for this version and source."""
+        self._database.executemany(
+            "DELETE FROM metric_totals WHERE version = ? AND source = ? AND name = ?",
+            [(version, source, name) for name in {*means, *totals}],
+        )
+        self._database.executemany(
+            "INSERT INTO metric_totals (version, source, name, sums, examples) VALUES (?, ?, ?, ?, ?)",
+            [(version, source, name, json.dumps(each.sums.tolist()), each.examples) for name, each in totals.items()],
+        )
         self._database.executemany(
             "INSERT OR REPLACE INTO evaluations (version, source, name, value, examples, conclusive) "
             "VALUES (?, ?, ?, ?, ?, ?)",

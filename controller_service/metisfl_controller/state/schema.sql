@@ -91,6 +91,16 @@ CREATE TABLE IF NOT EXISTS evaluations (
   PRIMARY KEY (version, source, name)
 );
 
+-- The totals behind pooled metrics, as a JSON list of rows. The sums of single learners are not stored.
+CREATE TABLE IF NOT EXISTS metric_totals (
+  version  INTEGER NOT NULL REFERENCES versions (version),
+  source   TEXT NOT NULL,
+  name     TEXT NOT NULL,
+  sums     TEXT NOT NULL,
+  examples INTEGER NOT NULL,
+  PRIMARY KEY (version, source, name)
+);
+
 -- Each learner's metrics of a version on its held-out examples, and those of the model that was trained on its data only.
 -- Learners can opt out.
 CREATE TABLE IF NOT EXISTS learner_evaluations (

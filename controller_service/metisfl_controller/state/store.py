@@ -35,7 +35,7 @@ from metisfl.wire.model_files import version_metadata
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total, totals
 from metisfl_controller.state.database import connect
 from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
@@ -168,6 +168,7 @@ class Store:
                 "training_means WHERE round",
                 "rounds WHERE version",
                 "evaluations WHERE version",
+                "metric_totals WHERE version",
                 "learner_evaluations WHERE version",
             ):
                 self._database.execute(f"DELETE FROM {table} > {last}")
@@ -231,6 +232,10 @@ class Store:
     def metrics(self, source: MetricSource = MetricSource.LEARNERS) -> dict[int, dict[str, Mean]]:
         """Metrics of every evaluated version, of learners or of evaluators."""
         return self._history.metrics(source)
+
+    def totals(self, version: int, source: MetricSource) -> dict[str, Total]:
+        """The totals of a version's pooled metrics."""
+        return self._history.totals(version, source)
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner, of at most `limit` evaluated versions from `since` on; oldest first."""
@@ -400,9 +405,9 @@ class Store:
         conclusive: bool = True,
         reports: Mapping[str, EvaluationReport] = MappingProxyType({}),
     ) -> None:
-        """Record a version's means, and the learners' own metrics if they allow it."""
+        """Record a version's metrics and totals, and the learners' own metrics if they allow it."""
         with self._transaction():
-            self._history.insert_metrics(version, means, source, conclusive)
+            self._history.insert_metrics(version, means, totals(reports.values()), source, conclusive)
             self._history.insert_reports(version, reports)
 
     def record_warnings(self, warnings: Sequence[WarningDocument]) -> None:

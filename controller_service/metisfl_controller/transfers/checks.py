@@ -6,6 +6,9 @@ import math
 import re
 from collections.abc import Iterable, Sequence
 
+import numpy as np
+
+from metisfl.pooled_metrics import POOLED_METRICS, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.codecs import Codec, Encoding
@@ -85,6 +88,15 @@ def check_evaluation(evaluation: pb.Evaluation) -> None:
     if evaluation.examples > MAX_COUNT:
         raise UploadError(f"{evaluation.examples} held-out examples, at most {MAX_COUNT} are allowed")
     check_metrics(evaluation.metrics, evaluation.undefined_metrics)
+    if len(evaluation.sums) > len(POOLED_METRICS):
+        raise UploadError(f"sums of {len(evaluation.sums)} metrics; this release knows {', '.join(POOLED_METRICS)}")
+    for message in evaluation.sums:
+        try:
+            sums = sums_of(message.name, message.values)
+        except ValueError as error:
+            raise UploadError(str(error)) from error
+        if not np.isfinite(sums).all():
+            raise UploadError(f"the sums of {message.name} are not finite")
 
 
 def check_metrics(metrics: Iterable[model_pb2.Metric], undefined: Iterable[str] = ()) -> None:

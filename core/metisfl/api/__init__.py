@@ -2,6 +2,7 @@
 
 from metisfl.api.documents import (
     ActivityDocument,
+    ConfusionMatrix,
     EvaluationDocument,
     EvaluatorDocument,
     FederationDocument,
@@ -20,6 +21,7 @@ from metisfl.api.documents import (
 
 __all__ = [
     "ActivityDocument",
+    "ConfusionMatrix",
     "EvaluationDocument",
     "EvaluatorDocument",
     "FederationDocument",

@@ -34,12 +34,23 @@ class _Document(BaseModel):
 
 
 class MetricValue(_Document):
-    """Example-weighted mean of one metric over the held-out data of the learners, or of the evaluators."""
+    """One metric over the held-out data of the learners, or of the evaluators."""
 
     name: str
     value: float
     version: int = Field(description="The model version it belongs to")
     examples: int = Field(description="Held-out examples behind it")
+    pooled: bool = Field(
+        default=False, description="Computed from the totals of all sites; otherwise their example-weighted mean"
+    )
+
+
+class ConfusionMatrix(_Document):
+    """Numbers of held-out examples by their class and the predicted one, over all sites."""
+
+    version: int
+    source: str = Field(description="Learners or Evaluators")
+    counts: list[list[int]] = Field(description="A row for each class, and a column for each predicted class")
 
 
 class LearnerDocument(_Document):
@@ -150,6 +161,9 @@ class FederationDocument(_Document):
         default=[],
         description="Metrics by evaluators, of the newest version that they have evaluated, or of the published one "
         "after completion",
+    )
+    confusion_matrices: list[ConfusionMatrix] = Field(
+        default=[], description="Of the newest version that learners have evaluated, and the same for evaluators"
     )
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the published one")
     compiling: KernelProgress | None = Field(

@@ -54,10 +54,11 @@ _MetricExamples = Annotated[
 
 
 class EvaluationSummary(_Document):
-    """Example-weighted means over the learners."""
+    """Example-weighted means over the learners, and the totals of their sums."""
 
     examples: int
     metrics: dict[str, float]
+    sums: dict[str, list[list[float]]] = Field(default={}, description="For each pooled metric, as a list of rows")
     metric_examples: _MetricExamples = {}
 
 

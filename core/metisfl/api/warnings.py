@@ -16,6 +16,8 @@ class WarningReason(StrEnum):
     """The controller could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"
     """A learner could not evaluate a version, so the metrics do not cover its examples."""
+    POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
+    """A pooled metric lacks the examples of a learner that has withheld its sums, or whose sums were not finite."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, learners received exactly the same model as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"

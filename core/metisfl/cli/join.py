@@ -77,6 +77,12 @@ _SITES = Path("metisfl-sites")
     "neither stores nor shows them for your site.",
 )
 @click.option(
+    "--no-sums",
+    is_flag=True,
+    help="Do not send the sums behind pooled metrics, such as the number of examples in each class. These metrics then "
+    "lack your site's examples.",
+)
+@click.option(
     "--identity",
     metavar="FILE",
     type=click.Path(path_type=Path),
@@ -101,6 +107,7 @@ def join(
     listen: str | None,
     share_errors: bool,
     no_report: bool,
+    no_sums: bool,
     identity: Path | None,
     peers: Path | None,
 ) -> None:
@@ -161,6 +168,8 @@ def join(
         variables[LearnerVariable.SHARE_ERRORS] = "true"
     if no_report:
         variables[LearnerVariable.SHARE_METRICS] = "false"
+    if no_sums:
+        variables[LearnerVariable.SHARE_SUMS] = "false"
     if identity is not None:
         variables[LearnerVariable.IDENTITY] = str(identity.absolute())
     if peers is not None:

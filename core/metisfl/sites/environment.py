@@ -23,6 +23,7 @@ _KEPT = (
     LearnerVariable.PARK_AFTER_STOP,
     LearnerVariable.SHARE_ERRORS,
     LearnerVariable.SHARE_METRICS,
+    LearnerVariable.SHARE_SUMS,
     LearnerVariable.IDENTITY,
     LearnerVariable.PEERS,
     LearnerVariable.TERMINATION_LOG,

@@ -137,7 +137,7 @@ class Aggregator(Learner):
     def _evaluation(self, found: RequestedRoundDocument) -> Evaluation:
         if (means := found.evaluation) is None:
             return Evaluation(max(1, self.test_examples), {})
-        return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples)
+        return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)
 
 
 def _warn_of_site_terms(context: LearnerContext) -> None:

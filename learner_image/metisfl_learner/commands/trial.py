@@ -20,6 +20,7 @@ from metisfl_learner.learner import LearnerContext, Progress
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
+from metisfl_learner.user_code.checks import own_metrics
 from metisfl_learner.user_code.loading import load_class
 
 
@@ -41,7 +42,7 @@ def initial_model(learner: PreparedLearner) -> Buffer:
 
 def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
     """The metrics that `evaluate` returns; empty without held-out examples. Raises LearnerError."""
-    return {metric.name: metric.value for metric in execution.evaluate(learner, pb.Task(), model).metrics}
+    return own_metrics(execution.evaluate(learner, pb.Task(), model))
 
 
 def trained_on_one_batch(

@@ -74,6 +74,7 @@ async def _run_learner(settings: Settings, worker: Worker) -> None:
             log,
             share_errors=settings.share_errors,
             share_metrics=settings.share_metrics,
+            share_sums=settings.share_sums,
             policy=SitePolicy(_identities(settings), settings.state_dir),
         )
         error_text = ""

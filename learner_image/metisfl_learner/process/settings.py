@@ -51,6 +51,9 @@ class Settings:
     share_metrics: bool = True
     """Whether the controller may store and show this learner's own metrics."""
 
+    share_sums: bool = True
+    """Whether the sums of pooled metrics are sent."""
+
     identity: Path | None = None
     peers: Path | None = None
     """Files with the learner's identity key, and with the public ones of all learners. Both or none."""
@@ -85,6 +88,7 @@ class Settings:
             park_after_stop=reader.flag(Variable.PARK_AFTER_STOP),
             share_errors=reader.flag(Variable.SHARE_ERRORS),
             share_metrics=reader.flag(Variable.SHARE_METRICS, default=True),
+            share_sums=reader.flag(Variable.SHARE_SUMS, default=True),
             identity=reader.path(Variable.IDENTITY),
             peers=reader.path(Variable.PEERS),
             termination_log=reader.path(Variable.TERMINATION_LOG),

@@ -16,6 +16,7 @@ from metisfl_learner.learner import Progress
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel, Result
+from metisfl_learner.user_code.checks import own_metrics
 from metisfl_learner.user_code.frozen import FederationCopy
 from metisfl_learner.user_code.worker import Worker
 
@@ -72,11 +73,13 @@ class TaskHandlers:
         *,
         evaluator: bool,
         share_metrics: bool,
+        share_sums: bool,
     ) -> None:
         self._transfers = transfers
         self._worker = worker
         self._protection = protection
         self._share_metrics = share_metrics
+        self._share_sums = share_sums
         self._loaded_sha256: str | None = None
         """Checksum of the frozen tensors that have replaced the learner's own."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
@@ -131,6 +134,8 @@ class TaskHandlers:
             evaluation.only_for_means = True
             # No mean needs these.
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
+        if not self._share_sums:
+            del evaluation.sums[:]
         running.on_evaluation(evaluation)
 
     async def _download_model(self, running: RunningTask) -> ReceivedModel:
@@ -184,5 +189,5 @@ def _warn_of_undefined(running: RunningTask, source: str, names: Iterable[str]) 
 
 
 def _metrics(evaluation: pb.Evaluation) -> str:
-    values = ", ".join(f"{metric.name} {metric.value:.4f}" for metric in evaluation.metrics)
+    values = ", ".join(f"{name} {value:.4f}" for name, value in own_metrics(evaluation).items())
     return f"{values or 'no metrics'} on {evaluation.examples} held-out examples"

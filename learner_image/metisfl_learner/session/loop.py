@@ -78,6 +78,7 @@ class Session:
         *,
         share_errors: bool = False,
         share_metrics: bool = True,
+        share_sums: bool = True,
         policy: SitePolicy | None = None,
     ) -> None:
         """`needs`: capabilities that the controller must have."""
@@ -92,6 +93,7 @@ class Session:
         self._watch = HangWatch(worker, self.lease, log)
         self._share_errors = share_errors
         self._share_metrics = share_metrics
+        self._share_sums = share_sums
         self._outbox = Outbox()
         self._warnings = PendingWarnings()
         self._retries = Retries(give_up_after=connect_deadline_seconds)
@@ -163,6 +165,7 @@ class Session:
             self._log,
             share_errors=self._share_errors,
             share_metrics=self._share_metrics,
+            share_sums=self._share_sums,
             evaluator=terms.evaluator,
         )
 

@@ -75,6 +75,7 @@ class TaskRunner:
         *,
         share_errors: bool,
         share_metrics: bool,
+        share_sums: bool,
         evaluator: bool,
     ) -> None:
         self.tracker = TaskTracker()
@@ -89,7 +90,7 @@ class TaskRunner:
         self._protection = protection
         self._transfers = PersistentTransfers(client, lease)
         self._handlers = TaskHandlers(
-            self._transfers, worker, protection, evaluator=evaluator, share_metrics=share_metrics
+            self._transfers, worker, protection, evaluator=evaluator, share_metrics=share_metrics, share_sums=share_sums
         )
         self._running: RunningTask | None = None
         self._uploads: dict[str, asyncio.Task[None]] = {}

@@ -61,7 +61,7 @@ class LocalBaseline:
         try:
             result = self._instance().evaluate(self._unpack(model))
             checks.require_type("evaluate()", result, Evaluation)
-            return result.metrics
+            return checks.own_metrics(checks.evaluation(result, "", 0))
         except BaseException as error:  # noqa: BLE001 - users' code may raise anything
             self._log.warning("the local baseline was not evaluated: %s", explain(error))
             return {}

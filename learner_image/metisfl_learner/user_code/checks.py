@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from metisfl.pooled_metrics import CONFUSION_MATRIX, sums_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.input_names import NO_NAMES, InputNames
@@ -127,13 +128,44 @@ def training_report(result: TrainingResult, task: TrainingTask, seconds: float) 
 def evaluation(result: Evaluation, task_id: str, version: int) -> pb.Evaluation:
     """The message for an evaluation. Raises LearnerError."""
     values, undefined = _weighted_metrics("evaluate()", result)
+    sums = _sums(result)
+    undefined += [each.name for each in sums if not np.isfinite(each.values).all()]
     return pb.Evaluation(
         task_id=task_id,
         model_version=version,
         examples=_count("evaluate()", "examples", result.examples, minimum=1),
         metrics=values,
         undefined_metrics=undefined,
+        sums=[each for each in sums if each.name not in undefined],
     )
+
+
+def own_metrics(message: pb.Evaluation) -> dict[str, float]:
+    """The metrics in a message, including the pooled ones of this learner's examples alone."""
+    pooled = values_of({each.name: sums_of(each.name, each.values) for each in message.sums})
+    return {metric.name: metric.value for metric in message.metrics} | pooled
+
+
+def _sums(result: Evaluation) -> list[pb.MetricSums]:
+    if not isinstance(result.sums, Mapping):
+        raise LearnerError(f"evaluate() returned sums of type {type(result.sums).__name__}; pass PooledMetrics.sums")
+    if twice := [name for name in result.sums if name in result.metrics]:
+        raise LearnerError(
+            f"evaluate() returned '{twice[0]}' both as a metric and as sums; rename or remove the metric"
+        )
+    if list(result.sums) == [CONFUSION_MATRIX] and not result.metrics:
+        raise LearnerError("evaluate() returned only a confusion matrix; add a metric that is a number, such as f1")
+    if (count := len(result.metrics) + len(result.sums)) > MAX_METRICS:
+        raise LearnerError(f"evaluate() returned {count} metrics; at most {MAX_METRICS} are allowed")
+    try:
+        return [
+            pb.MetricSums(
+                name=name, values=sums_of(name, sums).ravel(), examples=_metric_examples("evaluate()", result, name)
+            )
+            for name, sums in result.sums.items()
+        ]
+    except (TypeError, ValueError) as error:
+        raise LearnerError(f"evaluate() returned unusable sums: {error}") from error
 
 
 def metrics(source: str, values: Mapping[str, float]) -> tuple[list[model_pb2.Metric], list[str]]:
@@ -152,13 +184,19 @@ def _weighted_metrics(source: str, result: Evaluation | TrainingResult) -> tuple
     """`metrics`, with the number of examples of those that have their own."""
     values, undefined = metrics(source, result.metrics)
     for metric in values:
-        if metric.name in result.metric_examples:
-            field = f"metric_examples['{metric.name}']"
-            examples = _count(source, field, result.metric_examples[metric.name], minimum=1)
-            if examples > _count(source, "examples", result.examples, minimum=1):
-                raise LearnerError(f"{source}: {field} is {examples}; it must be at most examples, {result.examples}")
-            metric.examples = examples
+        metric.examples = _metric_examples(source, result, metric.name)
     return values, undefined
+
+
+def _metric_examples(source: str, result: Evaluation | TrainingResult, name: str) -> int:
+    """0 if the metric covers all examples."""
+    if name not in result.metric_examples:
+        return 0
+    field = f"metric_examples['{name}']"
+    examples = _count(source, field, result.metric_examples[name], minimum=1)
+    if examples > _count(source, "examples", result.examples, minimum=1):
+        raise LearnerError(f"{source}: {field} is {examples}; it must be at most examples, {result.examples}")
+    return examples
 
 
 def require_type(source: str, value: object, expected: type) -> None:

@@ -9,7 +9,7 @@ import numpy as np
 
 from tests.combinations import model
 from tests.combinations.journal import Entry
-from tests.combinations.oracle.metrics import means
+from tests.combinations.oracle.metrics import Metrics, means, pooled
 from tests.combinations.oracle.record import Record, assert_close
 from tests.combinations.plan import LEARNING_RATE
 
@@ -61,8 +61,17 @@ def check_baselines(record: Record) -> None:
         own = [entry for entry in trainings if entry.learner == learner]
         # Without rounds, a learner may have trained further when it evaluates a version.
         candidates = own if plan.asynchronous else [entry for entry in own if entry.round <= version][-1:]
-        expected = [means([(1, model.metrics(plan, learner, np.array(entry.trained)))]) for entry in candidates]
-        assert json.loads(found) in expected, f"the baseline of {learner} has wrong metrics with version {version}"
+        models = [np.array(entry.trained) for entry in candidates]
+        expected = [
+            {**means([(1, model.metrics(plan, learner, each))]), **pooled(plan, [learner], each)} for each in models
+        ]
+        assert any(_same(json.loads(found), each) for each in expected), (
+            f"the baseline of {learner} has wrong metrics with version {version}"
+        )
+
+
+def _same(found: Metrics, expected: Metrics) -> bool:
+    return found.keys() == expected.keys() and all(abs(found[name] - expected[name]) < 1e-10 for name in found)
 
 
 def _predecessors(record: Record, earlier: Sequence[Entry], training: Entry) -> list[Entry]:

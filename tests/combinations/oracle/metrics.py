@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
 
 from tests.combinations import model
 from tests.combinations.oracle.record import Record, assert_close
-from tests.combinations.plan import EVALUATOR, member_of
+from tests.combinations.plan import EVALUATOR, Plan, member_of
 
 Metrics = Mapping[str, float]
 
@@ -76,9 +76,22 @@ def assert_same(found: Metrics, expected: Metrics, of: str) -> None:
         assert_close(found[name], expected[name], 1e-10, f"{name} of {of}")
 
 
-def _evaluation(record: Record, version: int, learners: Iterable[str]) -> Metrics:
+def _evaluation(record: Record, version: int, learners: Sequence[str]) -> Metrics:
     plan, values = record.plan, record.received(version)
-    return means((model.held_out_examples(plan, name), model.metrics(plan, name, values)) for name in learners)
+    found = means((model.held_out_examples(plan, name), model.metrics(plan, name, values)) for name in learners)
+    return {**found, **pooled(plan, learners, values)}
+
+
+def pooled(plan: Plan, learners: Sequence[str], values: np.ndarray) -> Metrics:
+    """The metrics of all rows of these learners together."""
+    if not (learners and plan.has("pooled")):
+        return {}
+    targets, predicted = np.hstack([model.predictions(plan, name, values) for name in learners])
+    positives = np.sum(targets > 0) + np.sum(predicted > 0)
+    return {
+        "f1": 2 * np.sum((targets > 0) & (predicted > 0)) / max(positives, 1),
+        "r2": 1 - np.mean((targets - predicted) ** 2) / np.var(targets),
+    }
 
 
 def _learners_with(record: Record, examples: int) -> list[str]:

@@ -14,7 +14,7 @@ from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners
 from metisfl_controller.rounds.bookkeeping.termination import Observed
-from metisfl_controller.rounds.values.evaluation import EvaluationReport, weighted_means
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -170,7 +170,7 @@ class Evaluators:
     def _publish_metrics(self, version: int) -> None:
         reports = self._reports[version]
         conclusive = all(each.task is None or each.task.base_version != version for each in self.present.values())
-        means = weighted_means(reports.values())
+        means = combined_metrics(reports.values())
         if means:
             self._emit(m.RecordMetrics(version, means, MetricSource.EVALUATORS, conclusive, dict(reports)))
         if conclusive:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
+from metisfl.pooled_metrics import Sums, total_of, values_of
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 
@@ -25,13 +26,51 @@ class EvaluationReport:
     metric_examples: Mapping[str, int] = field(default_factory=dict)
     """The weights of metrics that cover only some of the examples, such as those of a part of a group."""
 
+    sums: Mapping[str, Sums] = field(default_factory=dict)
+    """For pooled metrics. They are never stored for a single learner."""
+
+    @property
+    def own_metrics(self) -> dict[str, float]:
+        """`metrics`, and the pooled metrics of this learner's examples alone."""
+        return {**self.metrics, **values_of(self.sums)}
+
 
 @dataclass(frozen=True)
 class Mean:
-    """An example-weighted mean, with the number of examples."""
+    """A metric over several learners, with the number of examples: an example-weighted mean, unless it is pooled."""
 
     value: float
     examples: int
+    pooled: bool = False
+
+
+@dataclass(frozen=True)
+class Total:
+    """The sums of a pooled metric over several learners, with the number of examples."""
+
+    sums: Sums
+    examples: int
+
+
+def totals(reports: Iterable[EvaluationReport]) -> dict[str, Total]:
+    """For each pooled metric, over the learners that have sent its sums. Sums that cannot be added give no total."""
+    parts: dict[str, list[Total]] = {}
+    for report in reports:
+        for name, sums in report.sums.items() if report.examples > 0 else ():
+            parts.setdefault(name, []).append(Total(sums, _weight(report, name)))
+    return {
+        name: Total(total, sum(part.examples for part in each))
+        for name, each in parts.items()
+        if (total := total_of(name, [part.sums for part in each])) is not None
+    }
+
+
+def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
+    """The metrics of a version. Those for which any learner has sent sums are pooled, and the others are means."""
+    pooled, found = {name for report in reports for name in report.sums}, totals(reports)
+    values = values_of({name: total.sums for name, total in found.items()})
+    means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled}
+    return means | {name: Mean(value, found[name].examples, pooled=True) for name, value in values.items()}
 
 
 def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict[str, Mean]:
@@ -43,10 +82,14 @@ def weighted_means(reports: Iterable[EvaluationReport | TrainingReport]) -> dict
             continue
         for name, value in report.metrics.items():
             mean = means.get(name, Mean(0.0, 0))
-            weight = min(report.metric_examples.get(name, report.examples), report.examples)
+            weight = _weight(report, name)
             examples = mean.examples + weight
             means[name] = Mean(_interpolate(mean.value, value, weight / examples), examples)
     return means
+
+
+def _weight(report: EvaluationReport | TrainingReport, name: str) -> int:
+    return min(report.metric_examples.get(name, report.examples), report.examples)
 
 
 def _interpolate(mean: float, value: float, share: float) -> float:
@@ -76,4 +119,4 @@ class Evaluation:
         return task.base_version == self.version and task.learner not in self.reports
 
     def means(self) -> dict[str, Mean]:
-        return weighted_means(self.reports.values())
+        return combined_metrics(self.reports.values())

@@ -894,6 +894,7 @@ class Evaluation(_message.Message):
     UNDEFINED_METRICS_FIELD_NUMBER: _builtins.int
     ONLY_FOR_MEANS_FIELD_NUMBER: _builtins.int
     LOCAL_BASELINE_FIELD_NUMBER: _builtins.int
+    SUMS_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     model_version: _builtins.int
     examples: _builtins.int
@@ -909,6 +910,10 @@ class Evaluation(_message.Message):
     def local_baseline(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]:
         """Metrics of the model that was trained on this learner's data only, if Task.local_baseline is set."""
 
+    @_builtins.property
+    def sums(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetricSums]:
+        """The controller computes these metrics from the totals of all learners."""
+
     def __init__(
         self,
         *,
@@ -919,14 +924,46 @@ class Evaluation(_message.Message):
         undefined_metrics: _abc.Iterable[_builtins.str] | None = ...,
         only_for_means: _builtins.bool = ...,
         local_baseline: _abc.Iterable[_model_pb2.Metric] | None = ...,
+        sums: _abc.Iterable[Global___MetricSums] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "local_baseline", b"local_baseline", "metrics", b"metrics", "model_version", b"model_version", "only_for_means", b"only_for_means", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "local_baseline", b"local_baseline", "metrics", b"metrics", "model_version", b"model_version", "only_for_means", b"only_for_means", "sums", b"sums", "task_id", b"task_id", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
+
+@_typing.final
+class MetricSums(_message.Message):
+    """The sums behind a pooled metric, over one learner's held-out examples. See metisfl.pooled_metrics."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
+    EXAMPLES_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    examples: _builtins.int
+    """As in Metric."""
+    @_builtins.property
+    def values(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """Row by row."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        values: _abc.Iterable[_builtins.float] | None = ...,
+        examples: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["examples", b"examples", "name", b"name", "values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MetricSums: _TypeAlias = MetricSums  # noqa: Y015
 
 @_typing.final
 class TaskFailure(_message.Message):

@@ -19,7 +19,7 @@ from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.means import Mean
 
 _CATEGORICAL = (functional.cross_entropy, functional.nll_loss)
-_THRESHOLDS = {functional.binary_cross_entropy_with_logits: 0.0, functional.binary_cross_entropy: 0.5}
+THRESHOLDS = {functional.binary_cross_entropy_with_logits: 0.0, functional.binary_cross_entropy: 0.5}
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class ClassificationCall:
         """What PyTorch divided the sum of the targets' losses by; None if the result is not a mean."""
         if self.options.get("reduction", "mean") != "mean":
             return None
-        if self.function in _THRESHOLDS:
+        if self.function in THRESHOLDS:
             return self.targets.numel()
         if self.targets.is_floating_point():
             return self.targets.numel() // self.targets.shape[min(1, self.targets.ndim - 1)]
@@ -51,9 +51,9 @@ class ClassificationCall:
 
     def accuracy(self) -> Mean | None:
         """NaN for soft targets, and None where weights may mask some of the targets."""
-        if self.function in _THRESHOLDS:
+        if self.function in THRESHOLDS:
             weighted = self.options.get("weight") is not None
-            return None if weighted else binary_accuracy(self.scores > _THRESHOLDS[self.function], self.targets)
+            return None if weighted else binary_accuracy(self.scores > THRESHOLDS[self.function], self.targets)
         if self.scores.ndim < 2:
             return None
         predicted = self.scores.argmax(dim=1)
@@ -72,7 +72,7 @@ class ClassificationCalls(TorchFunctionMode):
 
     def __torch_function__(self, function: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = function(*args, **(kwargs or {}))
-        if function in _CATEGORICAL or function in _THRESHOLDS:
+        if function in _CATEGORICAL or function in THRESHOLDS:
             self._calls.append(ClassificationCall(function, args[0], args[1], kwargs or {}, result))
         return result
 

@@ -13,6 +13,7 @@ from torch import nn
 
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.adapters.torch import pooling
 from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
 from metisfl_learner.adapters.torch.batches import Collate, Examples, batch_size, moved, parts_of
 from metisfl_learner.adapters.torch.calls import call
@@ -35,6 +36,7 @@ from metisfl_learner.adapters.torch.schedules import Interval, Schedule, Schedul
 from metisfl_learner.adapters.torch.sending import Send
 from metisfl_learner.adapters.torch.steps import Steps
 from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.pooling import PooledMetrics
 
 _TRIAL_RATE = 0.01
 """A learning rate for the optimiser of the check before the first task, which takes no step."""
@@ -52,6 +54,7 @@ class TorchLearner(ModuleLearner):
     - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step.
     - `metrics`: functions of the outputs and targets of all held-out examples, by name. Override `measure` for metrics
       that are means over examples; it has loss and, for classification, accuracy.
+    - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
     - `keep_optimizer`: each task's optimiser begins with the state of the last one, such as Adam's moments.
     - `mixed_precision`: torch.bfloat16 or torch.float16, for what torch.autocast computes in it.
     - `collate`: makes a batch of the examples of a data set, as in a DataLoader.
@@ -79,6 +82,7 @@ class TorchLearner(ModuleLearner):
         scheduler_interval: Interval = "epoch",
         max_grad_norm: float | None = None,
         metrics: Mapping[str, Metric] | None = None,
+        pooled_metrics: Iterable[str] = (),
         keep_optimizer: bool = False,
         mixed_precision: torch.dtype | None = None,
         collate: Collate | None = None,
@@ -100,6 +104,7 @@ class TorchLearner(ModuleLearner):
         self._lr_schedule = None if scheduler is None else Schedule(scheduler, scheduler_interval)
         self._max_grad_norm = max_grad_norm
         self._metrics = metrics or {}
+        self._pooled_metrics = PooledMetrics(pooled_metrics).names
         self._kept = KeptState(context) if keep_optimizer else None
         self._precision = mixed_precision
         self._loss_scale = KeptArrays(context, "loss-scale") if mixed_precision == torch.float16 else None
@@ -146,6 +151,7 @@ class TorchLearner(ModuleLearner):
     def evaluate(self, weights: Weights) -> Evaluation:
         self._set_mode(training=False)
         examples, means, collected = 0, Means(), Collected(self._metrics, self.context.logger)
+        pooled = PooledMetrics(self._pooled_metrics)
         # Not inference_mode: models that keep tensors from one forward pass for the next could not train afterwards.
         with self._during_evaluation(weights), torch.no_grad(), self._autocast():
             for batch in self._parts(self._test.for_evaluation(self._evaluation_size)):
@@ -154,10 +160,11 @@ class TorchLearner(ModuleLearner):
                 examples += size
                 means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
                 collected.add(outputs, targets, self._loss.ignored_label)
+                self._pool(pooled, batch, outputs, targets)
         metrics = means.result()
         if math.isnan(metrics.get("accuracy", 0)):
             del metrics["accuracy"]  # soft targets have none
-        return Evaluation(examples, {**metrics, **collected.result()})
+        return Evaluation(examples, {**metrics, **collected.result()}, sums=pooled.sums)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         """Call the model with a batch, which is on its device. Override it for batches that `call` does not know."""
@@ -198,6 +205,17 @@ class TorchLearner(ModuleLearner):
     def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
         return loss.accuracy(scores, targets)
 
+    def _pool(self, pooled: PooledMetrics, batch: Any, outputs: Any, targets: Any) -> None:
+        if pooled.needs_classes:
+            self._pool_classes(pooled, self._loss(outputs, targets), scores_of(outputs), targets)
+        if pooled.needs_values:
+            pooling.add_values(pooled, scores_of(outputs), targets)
+        if "perplexity" in pooled.names:
+            pooling.add_cross_entropy(pooled, self._loss(outputs, targets), predicted_tokens(self.model, batch))
+
+    def _pool_classes(self, pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+        pooling.add_predicted_classes(pooled, loss, scores, targets)
+
     def _evaluation_size(self) -> int:
         return evaluation_size(self._example_bytes, self._training_batch_size)
 
@@ -232,7 +250,10 @@ class TorchLearner(ModuleLearner):
     def _try_to_evaluate(self) -> None:
         self._set_mode(training=False)
         with torch.no_grad(), self._autocast():
-            outputs, targets = self._forward(next(self._parts([self._test.first()])))
+            batch, pooled = next(self._parts([self._test.first()])), PooledMetrics(self._pooled_metrics)
+            outputs, targets = self._forward(batch)
+            self._pool(pooled, batch, outputs, targets)
+            _ = pooled.sums  # raises if a metric does not fit the model
             # Custom metrics may need more examples, such as some of each class.
             if not self._has_own_measure:
                 self._default_means(outputs, targets)

@@ -36,6 +36,7 @@ class Loss:
 
     value: Tensor
     call: ClassificationCall | None = None
+    from_model: bool = False
 
     @property
     def ignored_label(self) -> int:
@@ -48,13 +49,22 @@ class Loss:
         """None if it is not known how the scores predict the targets."""
         if not isinstance(targets, Tensor):
             return None
-        call = self.call if self.call is not None and self.call.result is self.value else None
-        has_classes = isinstance(scores, Tensor) and scores.ndim == 2 and scores.shape[1] > 1
-        has_labels = has_classes and targets.shape == scores.shape[:1] and not targets.is_floating_point()
-        # A classifier's own scores and labels come first, as margins and smoothing change them for the loss only.
-        if has_labels and (call is None or call.scores.shape == scores.shape):
+        if self.has_own_labels(scores, targets):
             return label_accuracy(scores.argmax(dim=1), targets, self.ignored_label)
-        return None if call is None else call.accuracy()
+        return None if self.whole_call is None else self.whole_call.accuracy()
+
+    @property
+    def whole_call(self) -> ClassificationCall | None:
+        """`call`, unless the loss has further terms."""
+        return self.call if self.call is not None and self.call.result is self.value else None
+
+    def has_own_labels(self, scores: Any, targets: Any) -> bool:
+        """Whether these are a classifier's scores and labels. They take precedence over the arguments of the call, as
+        margins and smoothing change them for the loss only."""
+        if not (isinstance(scores, Tensor) and isinstance(targets, Tensor)) or targets.is_floating_point():
+            return False
+        has_labels = scores.ndim == 2 and scores.shape[1] > 1 and targets.shape == scores.shape[:1]
+        return has_labels and (self.whole_call is None or self.whole_call.scores.shape == scores.shape)
 
 
 class BatchLoss:
@@ -71,7 +81,7 @@ class BatchLoss:
         function = self._function
         if function is None:
             if (own := _output(outputs, "loss")) is not None:
-                return Loss(own)
+                return Loss(own, from_model=True)
             function, outputs = self._default, scores_of(outputs)
         elif not self._shapes_fit:
             refuse_broadcasting(function, outputs, targets)

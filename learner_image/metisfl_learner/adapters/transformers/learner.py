@@ -5,20 +5,22 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 import torch
 from torch import Tensor, nn
 from torch.utils.data import Dataset
 
-from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.adapters.torch import TorchLearner, pooling
 from metisfl_learner.adapters.torch.calls import TARGETS
 from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
+from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.losses import Loss
 from metisfl_learner.adapters.torch.means import Mean
 from metisfl_learner.adapters.transformers.padding import Collator, padded, without_unused_columns
 from metisfl_learner.adapters.transformers.splits import train_and_test
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.pooling import PooledMetrics
 
 
 def adam_w(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
@@ -69,14 +71,32 @@ class TransformersLearner(TorchLearner):
         return super().outputs_and_targets({name: batch[name] for name in batch if name in self._columns})
 
     def _batch_accuracy(self, loss: Loss, scores: Any, targets: Any) -> Mean | None:
-        """The loss that a model computes itself is not observed, but the model's type says what it predicts."""
+        match self._predicts(loss, scores, targets):
+            case "tokens":
+                return label_accuracy(scores.argmax(dim=-1), targets)
+            case "labels":
+                return binary_accuracy(scores > 0, targets)
+        return super()._batch_accuracy(loss, scores, targets)
+
+    def _pool_classes(self, pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+        match self._predicts(loss, scores, targets):
+            case "tokens":
+                pooling.add_labels(pooled, scores, targets, IGNORED)
+            case "labels":
+                pooling.add_decisions(pooled, scores > 0, targets)
+            case _:
+                super()._pool_classes(pooled, loss, scores, targets)
+
+    def _predicts(self, loss: Loss, scores: Any, targets: Any) -> Literal["tokens", "labels"] | None:
+        """A class for each token, or several labels for each example. The loss that a model computes itself is not
+        observed, but the model's type tells."""
         if loss.call is None and isinstance(scores, Tensor) and isinstance(targets, Tensor):
             model = self._base_model
             if model.loss_type in ("ForTokenClassification", "ForMaskedLM") and scores.shape[:-1] == targets.shape:
-                return label_accuracy(scores.argmax(dim=-1), targets)
+                return "tokens"
             if model.config.problem_type == "multi_label_classification" and scores.shape == targets.shape:
-                return binary_accuracy(scores > 0, targets)
-        return super()._batch_accuracy(loss, scores, targets)
+                return "labels"
+        return None
 
 
 def _label_names(config: Any) -> list[str]:

@@ -1,0 +1,136 @@
+"""Pooled metrics: computed from sums over the held-out examples of all learners, so that they equal the metrics of all
+examples in one table. A mean of the learners' own F1 or RMSE does not. Pure.
+
+Sums are float64 arrays of shape (rows, columns). A metric defines its rows, and has a column for each class or output.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import reduce
+from typing import Any, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+Sums: TypeAlias = NDArray[np.float64]
+
+CONFUSION_MATRIX = "confusion_matrix"
+MAX_SUMS = 16_384
+"""Maximum number of values for one metric: 128 classes in a confusion matrix, and 5,461 for precision, recall or F1."""
+
+
+@dataclass(frozen=True)
+class PooledMetric:
+    """A row of the table `POOLED_METRICS`."""
+
+    rows: int | None
+    """None: as many as there are columns."""
+
+    value: Callable[[Sums], Any] | None
+    """The metric from its sums; None if it is not a single number."""
+
+    add: Callable[[Sums, Sums], Sums] = np.add
+    """The sums of two sets of examples together."""
+
+    signed_rows: tuple[int, ...] = ()
+    """Rows that can be negative."""
+
+
+def _macro_average(numerators: Sums, denominators: Sums, counts: Sums) -> float:
+    """As in scikit-learn, 0 / 0 is 0, and classes that are neither a target nor predicted do not count."""
+    ratios = np.divide(numerators, denominators, out=np.zeros_like(numerators), where=denominators > 0)
+    return float(ratios.sum() / max(1, np.count_nonzero(counts.any(axis=0))))
+
+
+def _precision(counts: Sums) -> float:
+    correct, _, predicted = counts
+    return _macro_average(correct, predicted, counts)
+
+
+def _recall(counts: Sums) -> float:
+    correct, actual, _ = counts
+    return _macro_average(correct, actual, counts)
+
+
+def _f1(counts: Sums) -> float:
+    correct, actual, predicted = counts
+    return _macro_average(2 * correct, actual + predicted, counts)
+
+
+def _rmse(sums: Sums) -> float:
+    count, squared_errors = sums
+    return float(np.sqrt(squared_errors / count).mean())
+
+
+def _r2(sums: Sums) -> float:
+    """As in scikit-learn, constant targets give 1 if the predictions are exact, and 0 otherwise."""
+    count, squared_errors, _, squared_deviations = sums
+    scores = np.where(squared_deviations > 0, 1 - squared_errors / squared_deviations, squared_errors == 0)
+    return float(scores.mean()) if count.min() > 1 else math.nan
+
+
+def _add_moments(one: Sums, other: Sums) -> Sums:
+    """The pairwise update of Chan, Golub and LeVeque. Plain sums of squares would lose the variance of large targets,
+    such as timestamps."""
+    total = one + other
+    share, difference = other[0] / np.maximum(total[0], 1), other[2] - one[2]
+    total[2] = one[2] + difference * share
+    total[3] += difference**2 * one[0] * share
+    return total
+
+
+def _perplexity(sums: Sums) -> float:
+    tokens, cross_entropy = sums.sum(axis=1)
+    return float(np.exp(cross_entropy / tokens))
+
+
+POOLED_METRICS: Mapping[str, PooledMetric] = {
+    # Rows: correct predictions, targets and predictions of each class. Binary problems only have the positive class.
+    "precision": PooledMetric(3, _precision),
+    "recall": PooledMetric(3, _recall),
+    "f1": PooledMetric(3, _f1),
+    # A row for each class of targets, and a column for each predicted class.
+    CONFUSION_MATRIX: PooledMetric(None, None),
+    # Rows: examples, and their squared errors. R² adds the mean of the targets, and their squared deviations from it.
+    "rmse": PooledMetric(2, _rmse),
+    "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,)),
+    # Rows: tokens, and their cross-entropy in nats.
+    "perplexity": PooledMetric(2, _perplexity),
+}
+
+
+def sums_of(name: str, values: Any) -> Sums:
+    """Sums in their shape, from values in any shape. Raises ValueError if they cannot be those of this metric. They
+    may be NaN or infinite."""
+    metric = POOLED_METRICS.get(name)
+    if metric is None:
+        raise ValueError(f"{name!r:.80} is not a pooled metric; this release knows {', '.join(POOLED_METRICS)}")
+    flat = np.array(values, np.float64).ravel()
+    if flat.size > MAX_SUMS:
+        raise ValueError(f"{name} has {flat.size} sums; at most {MAX_SUMS} are allowed, so there are too many classes")
+    rows = metric.rows or math.isqrt(flat.size)
+    if not flat.size or flat.size % rows or (metric.rows is None and rows * rows != flat.size):
+        raise ValueError(f"{name} has {flat.size} sums, which do not form {metric.rows or 'a square of'} rows")
+    sums = flat.reshape(rows, -1)
+    if (np.delete(sums, metric.signed_rows, axis=0) < 0).any():
+        raise ValueError(f"{name} has negative sums")
+    return sums
+
+
+def total_of(name: str, parts: Sequence[Sums]) -> Sums | None:
+    """The sums of all parts together; None if their shapes differ, or if the total is not finite."""
+    if len({part.shape for part in parts}) != 1:
+        return None
+    with np.errstate(all="ignore"):
+        total = reduce(POOLED_METRICS[name].add, parts)
+    return total if np.isfinite(total).all() else None
+
+
+def values_of(sums: Mapping[str, Sums]) -> dict[str, float]:
+    """The metrics that are single numbers, and finite for these sums."""
+    with np.errstate(all="ignore"):
+        values = {name: float(value(each)) for name, each in sums.items() if (value := POOLED_METRICS[name].value)}
+    return {name: value for name, value in values.items() if math.isfinite(value)}

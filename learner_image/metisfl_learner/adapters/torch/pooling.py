@@ -1,0 +1,63 @@
+"""Adds the predictions of a batch to the sums of pooled metrics."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.nn.functional import cross_entropy
+
+from metisfl_learner.adapters.torch.classification import THRESHOLDS
+from metisfl_learner.adapters.torch.losses import Loss
+from metisfl_learner.pooling import PooledMetrics
+
+
+def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, targets: Any) -> None:
+    """The decisions that the accuracy is computed from. Adds nothing if it is not known how the scores predict."""
+    call = loss.whole_call
+    if loss.has_own_labels(scores, targets):
+        add_labels(pooled, scores, targets, loss.ignored_label)
+    elif call is None:
+        return
+    elif call.function in THRESHOLDS:
+        if call.options.get("weight") is None:  # weights may mask some of the targets
+            add_decisions(pooled, call.scores > THRESHOLDS[call.function], call.targets)
+    elif not call.targets.is_floating_point():
+        add_labels(pooled, call.scores.movedim(1, -1), call.targets, call.ignored_label)
+    elif (call.targets.amax(dim=1) == 1).all():
+        add_labels(pooled, call.scores.movedim(1, -1), call.targets.argmax(dim=1), call.ignored_label)
+    else:
+        raise ValueError("pooled metrics of classes need one class for each example, and these targets are soft")
+
+
+def add_labels(pooled: PooledMetrics, scores: Tensor, labels: Tensor, ignored: int) -> None:
+    """`scores`: with the classes on the last axis."""
+    counted = (labels >= 0) & (labels.long() != ignored)
+    pooled.add_classes(_array(labels[counted]), _array(scores.argmax(dim=-1)[counted]), scores.shape[-1])
+
+
+def add_decisions(pooled: PooledMetrics, predicted: Tensor, targets: Tensor) -> None:
+    """Labels are on axis 1. Further axes, such as those of pixels, count as examples."""
+    if targets.ndim > 2:
+        predicted, targets = (each.movedim(1, -1).flatten(0, -2) for each in (predicted, targets))
+    pooled.add_decisions(_array(targets), _array(predicted))
+
+
+def add_values(pooled: PooledMetrics, outputs: Any, targets: Any) -> None:
+    if isinstance(outputs, Tensor) and isinstance(targets, Tensor):
+        pooled.add_values(_array(targets), _array(outputs))
+
+
+def add_cross_entropy(pooled: PooledMetrics, loss: Loss, tokens: int | None) -> None:
+    """Without label smoothing and class weights. `tokens`: what a loss that the model returns is the mean of."""
+    call = loss.call
+    if call is not None and call.function not in THRESHOLDS and not call.targets.is_floating_point():
+        total = cross_entropy(call.scores.float(), call.targets, ignore_index=call.ignored_label, reduction="sum")
+        pooled.add_cross_entropy(float(total), int((call.targets != call.ignored_label).sum()))
+    elif loss.from_model and tokens is not None:
+        pooled.add_cross_entropy(float(loss.value) * tokens if tokens else 0.0, tokens)
+
+
+def _array(tensor: Tensor) -> Any:
+    return tensor.cpu().to(torch.float64).numpy()

@@ -1,0 +1,105 @@
+"""Creates the sums of pooled metrics from predictions, for `Evaluation.sums`.
+
+metrics = PooledMetrics(["f1", "recall"])
+metrics.add_classes(targets, predicted, classes=2)
+return Evaluation(len(targets), {"loss": loss}, sums=metrics.sums)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.pooled_metrics import CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
+
+_OF_CLASSES = ("precision", "recall", "f1")
+
+
+class PooledMetrics:
+    """The sums of one evaluation. Call the `add_…` methods once, or for each batch. Each ignores the metrics that it
+    cannot compute. All raise ValueError for unknown names, and for arrays that do not fit."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self.names = [names] if isinstance(names, str) else list(names)
+        if unknown := [name for name in self.names if name not in POOLED_METRICS]:
+            raise ValueError(f"{unknown[0]!r} is not a pooled metric; choose from {', '.join(POOLED_METRICS)}")
+        self._sums: dict[str, Sums] = {}
+
+    @property
+    def sums(self) -> Mapping[str, Sums]:
+        """By the metrics' names. Raises ValueError if nothing was added for one of them."""
+        if missing := [name for name in self.names if name not in self._sums]:
+            raise ValueError(f"the pooled metric {missing[0]} cannot be computed from these outputs and targets")
+        return self._sums
+
+    @property
+    def needs_classes(self) -> bool:
+        return any(name in (*_OF_CLASSES, CONFUSION_MATRIX) for name in self.names)
+
+    @property
+    def needs_values(self) -> bool:
+        return "rmse" in self.names or "r2" in self.names
+
+    def add_classes(self, targets: Any, predicted: Any, classes: int) -> None:
+        """For precision, recall, f1 and confusion_matrix. `targets` and `predicted`: numbers from 0 to `classes` - 1.
+
+        With two classes, the metrics are those of class 1. With more, they are unweighted means over the classes,
+        scikit-learn's `average="macro"`.
+        """
+        targets, predicted = (_class_numbers(each.ravel(), classes) for each in _columns(targets, predicted))
+        if CONFUSION_MATRIX in self.names and classes**2 > MAX_SUMS:
+            raise ValueError(f"a confusion matrix has at most {int(MAX_SUMS**0.5)} classes, and there are {classes}")
+        counts = np.array(
+            [np.bincount(each, minlength=classes) for each in (targets[targets == predicted], targets, predicted)]
+        )
+        for name in _OF_CLASSES:
+            self._add(name, lambda: counts[:, 1:] if classes == 2 else counts)
+        self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
+
+    def add_decisions(self, targets: Any, predicted: Any) -> None:
+        """The same for yes-or-no decisions, 0 or 1, of shape (examples,) or, with several labels, (examples, labels).
+        Several labels have no confusion matrix."""
+        targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
+        if targets.shape[1] == 1:
+            self.add_classes(targets, predicted, 2)
+            return
+        for name in _OF_CLASSES:
+            self._add(name, lambda: np.sum([targets & predicted, targets, predicted], axis=1))
+
+    def add_values(self, targets: Any, predicted: Any) -> None:
+        """For rmse and r2. Shape (examples,) or (examples, outputs). The metrics are means over the outputs."""
+        targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
+        with np.errstate(all="ignore"):
+            count, errors = np.full(targets.shape[1], len(targets)), np.square(targets - predicted).sum(axis=0)
+            mean = targets.sum(axis=0) / max(1, len(targets))
+            self._add("rmse", lambda: [count, errors])
+            self._add("r2", lambda: [count, errors, mean, np.square(targets - mean).sum(axis=0)])
+
+    def add_cross_entropy(self, total: float, tokens: int) -> None:
+        """For perplexity. `total`: the sum of the cross-entropies of so many tokens, in nats."""
+        self._add("perplexity", lambda: [tokens, total])
+
+    def _add(self, name: str, values: Callable[[], Any]) -> None:
+        if name in self.names:
+            sums, before = sums_of(name, values()), self._sums.get(name)
+            if before is not None and before.shape != sums.shape:
+                raise ValueError(f"the batches of {name} differ in their number of classes or outputs")
+            self._sums[name] = sums if before is None else POOLED_METRICS[name].add(before, sums)
+
+
+def _columns(targets: Any, predicted: Any) -> tuple[NDArray[Any], NDArray[Any]]:
+    """Both with the shape (examples, columns)."""
+    targets, predicted = (np.atleast_1d(each) for each in (targets, predicted))
+    one, other = (each.reshape(len(each), int(np.prod(each.shape[1:]))) for each in (targets, predicted))
+    if one.shape != other.shape:
+        raise ValueError(f"targets of shape {targets.shape} do not fit predictions of shape {predicted.shape}")
+    return one, other
+
+
+def _class_numbers(labels: NDArray[Any], classes: int) -> NDArray[np.int64]:
+    if labels.dtype.kind not in "biuf" or not ((labels >= 0) & (labels < classes) & (labels % 1 == 0)).all():
+        raise ValueError(f"targets and predictions of pooled metrics must be whole numbers from 0 to {classes - 1}")
+    return labels.astype(np.int64)
