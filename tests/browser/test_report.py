@@ -143,8 +143,8 @@ def test_labels_are_large_enough(browser: Browser, report: Path, width: int) -> 
 
 def test_the_first_thing_to_see_is_how_good_the_model_is(browser: Browser, show: Shown) -> None:
     show(record(12))
-    figures = browser.text("#figures").splitlines()
-    assert figures[:6] == ["accuracy", "0.952", "version 12", "loss", "0.2383", "version 12"]
+    figures, remark = browser.text("#figures").splitlines(), "version 12, mean over sites"
+    assert figures[:6] == ["accuracy", "0.952", remark, "loss", "0.2383", remark]
     assert browser.text("#reached") == "12 of 20 rounds"
 
 

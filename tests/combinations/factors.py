@@ -66,6 +66,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
     "baseline": {"no": {}, "yes": {"evaluation.localBaseline": True}},
     "undefined_metric": _outside_of_spec("no", "yes"),
     "pooled": _outside_of_spec("no", "yes"),
+    "best": {"no": {}, "yes": {"evaluation.best": {"metric": "score", "goal": "Maximise"}}},
     "fault": _outside_of_spec("no", "failing", "slow"),
     "interruption": _outside_of_spec("no", "resume", "restore"),
 }

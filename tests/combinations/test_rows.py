@@ -13,10 +13,10 @@ from tests.combinations.plan import Plan
 from tests.combinations.run import run
 
 QUICK = (
-    "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,dtype=bfloat16,baseline=yes,fault=failing",
-    "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,personal=yes,interruption=resume",
-    "protocol=FedBuff,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,fault=slow",
-    "optimizer=Adam,masks=yes,aggregator=join,personal=yes,undefined_metric=yes,pooled=yes,interruption=restore",
+    "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,dtype=bfloat16,baseline=yes,pooled=yes,fault=failing",
+    "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,personal=yes,best=yes,interruption=resume",
+    "protocol=FedBuff,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,best=yes,fault=slow",
+    "optimizer=Adam,masks=yes,aggregator=join,personal=yes,undefined_metric=yes,pooled=yes,best=yes,interruption=restore",
 )
 ALL_PAIRS = [
     pytest.param(describe(row), id=f"row{n}", marks=pytest.mark.slow) for n, row in enumerate(covering_rows(1))

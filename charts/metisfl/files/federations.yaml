@@ -228,6 +228,34 @@ spec:
                     maximum: 86400
                     minimum: 0
                     type: integer
+                  best:
+                    description: Keep the version with the best value of a metric, in addition to the latest ones. By default,
+                      the metric is that of termination.plateau, or else that of termination.targetMetric.
+                    properties:
+                      metric:
+                        description: Name of the metric, as reported by the learner's `evaluate`.
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      goal:
+                        enum: &id002
+                        - Maximise
+                        - Minimise
+                        type: string
+                        description: 'Maximise: higher is better, as for accuracy. Minimise: lower is better, as for loss.'
+                      source:
+                        enum: &id001
+                        - Learners
+                        - Evaluators
+                        type: string
+                        default: Learners
+                        description: 'Whose metrics are used: those of the learners, or those of learner groups with role
+                          Evaluator.'
+                    required:
+                    - metric
+                    - goal
+                    type: object
                 type: object
                 default:
                   everyRounds: 1
@@ -861,9 +889,7 @@ spec:
                         minimum: 1
                         type: integer
                       source:
-                        enum: &id001
-                        - Learners
-                        - Evaluators
+                        enum: *id001
                         type: string
                         default: Learners
                         description: 'Whose metrics are used. Learners: the mean over the learners'' held-out examples. Evaluators:
@@ -898,9 +924,7 @@ spec:
                         pattern: ^[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
                       goal:
-                        enum:
-                        - Maximise
-                        - Minimise
+                        enum: *id002
                         type: string
                         description: 'Maximise: higher is better, as for accuracy. Minimise: lower is better, as for loss.'
                       source:
@@ -956,7 +980,7 @@ spec:
                             type: object
                             description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                             x-kubernetes-preserve-unknown-fields: true
-                        required: &id002
+                        required: &id003
                         - name
                         type: object
                       maxItems: 64
@@ -1058,7 +1082,7 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
-                        required: &id003
+                        required: &id004
                         - name
                         type: object
                       maxItems: 8
@@ -1206,7 +1230,7 @@ spec:
                           type: object
                           description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                           x-kubernetes-preserve-unknown-fields: true
-                      required: *id002
+                      required: *id003
                       type: object
                     maxItems: 64
                     type: array
@@ -1307,7 +1331,7 @@ spec:
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
-                      required: *id003
+                      required: *id004
                       type: object
                     maxItems: 8
                     type: array
@@ -1673,11 +1697,13 @@ spec:
                   versions:
                     enum:
                     - Final
+                    - Best
                     - All
                     type: string
                     default: Final
-                    description: 'Final: only the published model, at the end. All: also each committed version, except those
-                      that newer versions overtake before they are copied.'
+                    description: 'Final: only the published model, at the end. Best: also the best version (evaluation.best),
+                      at the end. All: also each committed version, except those that newer versions overtake before they
+                      are copied.'
                   secretRef:
                     properties:
                       name:
@@ -1768,6 +1794,12 @@ spec:
             - learnerGroups
             type: object
             x-kubernetes-validations:
+            - rule: '!(has(self.evaluation) && has(self.evaluation.best)) || self.evaluation.best.source != ''Evaluators''
+                || self.learnerGroups.exists(g, has(g.role) && g.role == ''Evaluator'')'
+              message: source Evaluators in evaluation.best requires a learner group with role Evaluator
+            - rule: '!has(self.output) || self.output.versions != ''Best'' || has(self.evaluation) && has(self.evaluation.best)
+                || has(self.termination) && (has(self.termination.plateau) || has(self.termination.targetMetric))'
+              message: output.versions Best requires evaluation.best, termination.plateau or termination.targetMetric
             - rule: 'self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners
                 : has(g.replicas) ? g.replicas : 1).sum() >= 1'
               message: learnerGroups must have at least one learner that trains
@@ -2062,7 +2094,7 @@ spec:
                           description: Mean over the learners' held-out examples, as a decimal string.
                           maxLength: 32
                           type: string
-                      required: &id004
+                      required: &id005
                       - name
                       - value
                       type: object
@@ -2090,7 +2122,7 @@ spec:
                       description: Mean over the learners' held-out examples, as a decimal string.
                       maxLength: 32
                       type: string
-                  required: *id004
+                  required: *id005
                   type: object
                 maxItems: 64
                 type: array

@@ -328,6 +328,8 @@ class Conductor:
             case m.PlanAdopted():
                 self.federation = self.configuration.federation
                 self.committed.store.keep_versions = self.federation.spec.controller.keep_versions
+                self.committed.store.best_by = self.federation.spec.best
+                self._background.start(self.committed.find_best())
                 self._log.info("the changed spec is now in effect", extra={"configuration": self.configuration.digest})
                 self.connections.require_capabilities(required_capabilities(self.federation.spec))
                 self.connections.renew_outdated()
@@ -429,6 +431,8 @@ class Conductor:
         if not command.complete and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
         outcome = Outcome(state, command.reason, message, self.clock(), published)
+        if command.complete:
+            await self.committed.warn_if_best_is_missing()
         self.monitor.before_end()
         self.delivering = True
         await self.committed.record_outcome(outcome)

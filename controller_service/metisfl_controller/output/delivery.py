@@ -16,7 +16,7 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from metisfl.api import OutputDocument
+from metisfl.api import BestVersion, OutputDocument
 from metisfl.backoff import Backoff
 from metisfl.logs import ContextLogger
 from metisfl.spec import Federation
@@ -232,11 +232,11 @@ class Delivery:
                 return _Target(output, destination, set(), readable=False)
 
     async def _next(self, target: _Target) -> StoredVersion | None:
-        store, outcome = self._committed.store, self._committed.outcome
+        store, outcome, best = self._committed.store, self._committed.outcome, self._committed.best
         missing = await self._committed.in_store(
             lambda: [
                 version
-                for version in wanted(store.stored(), outcome, target.output.versions)
+                for version in wanted(store.stored(), outcome, target.output.versions, best)
                 if version.version not in target.delivered and store.path(version).exists()
             ]
         )
@@ -262,6 +262,7 @@ class Delivery:
             dict(committed.version_metrics),
             outcome,
             frozenset(target.delivered),
+            committed.best,
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:
@@ -290,9 +291,12 @@ def _write_seconds(nbytes: int) -> float:
     return _WRITE_SECONDS + nbytes / _SLOWEST_BYTES_PER_SECOND
 
 
-def wanted(stored: Sequence[StoredVersion], outcome: Outcome | None, which: OutputVersions) -> list[StoredVersion]:
+def wanted(
+    stored: Sequence[StoredVersion], outcome: Outcome | None, which: OutputVersions, best: BestVersion | None = None
+) -> list[StoredVersion]:
     """The stored versions that should be at the destination, oldest first, except that the published one comes
     first."""
     published = [v for v in stored if outcome is not None and v.version == outcome.published_version]
-    others = [v for v in stored if which is OutputVersions.ALL and v not in published]
-    return published + others
+    if which is OutputVersions.BEST and outcome is not None and best is not None:
+        return published + [v for v in stored if v.version == best.version and v not in published]
+    return published + [v for v in stored if which is OutputVersions.ALL and v not in published]

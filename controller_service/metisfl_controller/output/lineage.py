@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from metisfl import __version__
+from metisfl.api import BestVersion
 from metisfl.spec import FederationSpec
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.state.records import Outcome, RoundRecord, StoredVersion
@@ -26,9 +27,10 @@ def lineage(
     metrics: Mapping[int, Mapping[str, Mean]],
     outcome: Outcome | None,
     delivered: Iterable[int],
+    best: BestVersion | None = None,
 ) -> bytes:
     """The file as JSON text. Versions at the destination have the key `file`. `published` names the published
-    version."""
+    version, and `best` the best one."""
     there = set(delivered)
     document = {
         "federation": name,
@@ -36,6 +38,7 @@ def lineage(
         "controllerVersion": __version__,
         "specSha256": spec_digest(spec),
         "published": outcome.published_version if outcome else None,
+        "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
         "versions": [_version(version, metrics, version.version in there) for version in versions],
         "rounds": [_round(record) for record in rounds],

@@ -83,6 +83,7 @@ def federation_document(conductor: Conductor, published_version: StoredVersion |
         )
         if latest
         else None,
+        best=committed.best,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
         codec=spec.transport.codec,

@@ -199,5 +199,6 @@ def _as_of(document: FederationDocument) -> tuple[object, ...]:
         document.metrics,
         document.evaluator_metrics,
         document.global_model,
+        document.best,
         document.state,
     )

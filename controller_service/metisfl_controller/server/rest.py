@@ -16,6 +16,7 @@ from pydantic import BaseModel, Field
 
 from metisfl.api import (
     ActivityDocument,
+    BestVersion,
     EvaluationDocument,
     FederationDocument,
     ModelDocument,
@@ -44,9 +45,9 @@ _BINARY = "application/octet-stream"
 _PIECE_BYTES = 1 << 20
 
 _VERSION = PathParameter(
-    description="A version number, or `latest`: the published version once there is one",
+    description="A version number, `best`, or `latest`: the published version once there is one",
     max_length=20,
-    json_schema_extra={"pattern": "^([0-9]+|latest)$"},
+    json_schema_extra={"pattern": "^([0-9]+|latest|best)$"},
 )
 
 _MAX_NUMBER = 2**53 - 1
@@ -157,6 +158,8 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         responses=_content(_BINARY, _404="No such version is stored", _422="This is not a version"),
     )
     async def model(version: Annotated[str, _VERSION], sent_only: _SentOnly = False) -> Response:
+        if version == "best":
+            version = str(_best(await committed.in_store(store.best)))
         stored = _find(await committed.in_store(store.stored), version, committed.outcome)
         if sent_only:
             stored = replace(stored, whole=None)
@@ -199,6 +202,12 @@ def _pieces(file: BinaryIO) -> Iterator[bytes]:
             yield piece
 
 
+def _best(best: BestVersion | None) -> int:
+    if best is None:
+        raise HTTPException(404, "there is no best version: spec.evaluation.best must name a metric that was reported")
+    return best.version
+
+
 def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -> StoredVersion:
     kept = {version.version: version for version in versions}
     if not kept:
@@ -207,7 +216,7 @@ def _find(versions: list[StoredVersion], wanted: str, outcome: Outcome | None) -
         published = outcome.published_version if outcome else None
         return kept.get(max(kept) if published is None else published) or kept[max(kept)]
     if not (wanted.isascii() and wanted.isdigit()):
-        raise HTTPException(422, f"'{wanted}' is not a version: give a number or 'latest'")
+        raise HTTPException(422, f"'{wanted}' is not a version: give a number, 'latest' or 'best'")
     if int(wanted) not in kept:
         raise HTTPException(
             404, f"version {wanted} is not stored; stored versions: {', '.join(map(str, sorted(kept)))}"

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import BinaryIO, TypeVar
 
+from metisfl.api import BestVersion
 from metisfl.api.warnings import WarningReason
 from metisfl.host.disks import disk_errors
 from metisfl.logs import logger
@@ -54,6 +55,7 @@ class CommittedState:
         """The sections of training results, once the layout is known."""
         self.downloads: Sections | None = None
         self.latest: StoredVersion | None = None
+        self.best: BestVersion | None = None
         self.outcome: Outcome | None = None
         self.version_metrics: dict[int, dict[str, Mean]] = {}
         """Metrics of every evaluated version, from learners."""
@@ -93,6 +95,7 @@ class CommittedState:
         if self.store.changed_fields:
             self.warnings.add(WarningReason.SETTINGS_CHANGED, "; ".join(self.store.changed_fields))
             await self.save_warnings()
+        await self.find_best()
         self.version_metrics = await self.in_store(self.store.metrics)
         self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
         for source in MetricSource:
@@ -190,6 +193,22 @@ class CommittedState:
         await self.in_store(
             lambda: self.store.record_metrics(known.version, known.means, known.source, known.conclusive, known.reports)
         )
+        await self.find_best()
+
+    async def find_best(self) -> None:
+        self.best = await self.in_store(self.store.best)
+
+    async def warn_if_best_is_missing(self) -> None:
+        by = self.store.best_by
+        if by is None or self.latest is None:
+            return
+        await self.find_best()
+        ever, reason = await self.in_store(lambda: self.store.best(stored=False)), WarningReason.BEST_VERSION_MISSING
+        if ever is None:
+            self.warnings.add(reason, f"there is no best version: {by.source.lower()} have not reported {by.metric}")
+        elif self.best is None or ever.value != self.best.value:
+            message = f"version {ever.version} had the best {by.metric}, {ever.value:.6g}, but is no longer stored"
+            self.warnings.add(reason, message)
 
     async def published(self) -> StoredVersion | None:
         """The published version, if the federation has ended."""

@@ -6,8 +6,10 @@ import json
 import sqlite3
 from collections.abc import Mapping
 
+from metisfl.api import BestVersion
 from metisfl.pooled_metrics import sums_of
-from metisfl.spec.termination import MetricSource
+from metisfl.spec.best import BestSpec
+from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -38,6 +40,15 @@ class RoundHistory:
             "SELECT name, sums, examples FROM metric_totals WHERE version = ? AND source = ?", (version, source)
         )
         return {name: Total(sums_of(name, json.loads(sums)), examples) for name, sums, examples in rows}
+
+    def best(self, by: BestSpec, *, stored: bool) -> BestVersion | None:
+        """The earliest version with the best conclusive value. `stored`: only of those whose file is kept."""
+        row = self._database.execute(
+            "SELECT version, value FROM versions CROSS JOIN evaluations USING (version) "
+            "WHERE stored >= ? AND source = ? AND name = ? AND conclusive ORDER BY value * ?, version LIMIT 1",
+            (stored, by.source, by.metric, -1 if by.goal is Goal.MAXIMISE else 1),
+        ).fetchone()
+        return BestVersion(version=row[0], metric=by.metric, source=by.source, value=row[1]) if row else None
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first."""

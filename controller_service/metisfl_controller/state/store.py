@@ -19,7 +19,7 @@ from types import MappingProxyType
 from typing import Any, BinaryIO
 
 import metisfl
-from metisfl.api import WarningDocument
+from metisfl.api import BestVersion, WarningDocument
 from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
 from metisfl.federation import fixed_fields
@@ -68,8 +68,9 @@ class Store:
 
     With `federation`, its fixed fields are checked against those of the state, and recorded.
 
-    The files of the newest `keep_versions` versions are kept. If this changes, it takes effect with the next commit.
-    With `keep_initial`, version 0 is kept too: it is the only model of a group that may be sent without masks.
+    The files of the newest `keep_versions` versions are kept, and that of the best one according to `best_by`. Changes
+    take effect with the next commit. With `keep_initial`, version 0 is kept too: it is the only model of a group that
+    may be sent without masks.
     """
 
     def __init__(
@@ -87,6 +88,7 @@ class Store:
     ) -> None:
         self.directory = directory
         self.keep_versions = keep_versions
+        self.best_by = federation.spec.best if federation else None
         self._checkpoints = checkpoints
         self._always_kept = {0} if keep_initial else set()
         if (directory / UNFINISHED).exists():
@@ -237,6 +239,10 @@ class Store:
         """The totals of a version's pooled metrics."""
         return self._history.totals(version, source)
 
+    def best(self, *, stored: bool = True) -> BestVersion | None:
+        """The best version of those whose file is kept, or of all."""
+        return self._history.best(self.best_by, stored=stored) if self.best_by else None
+
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner, of at most `limit` evaluated versions from `since` on; oldest first."""
         return self._history.learner_evaluations(since, limit)
@@ -371,7 +377,7 @@ class Store:
         warnings: Sequence[WarningDocument] | None = None,
     ) -> None:
         """Commit the round, its version, the rule's state and changed warnings in one transaction. Then remove old
-        files, except those of the last versions and of versions in `keep`."""
+        files, except those of the last versions, the best one, and versions in `keep`."""
         with self._transaction():
             self._versions.insert(stored)
             if state is not None:
@@ -381,7 +387,8 @@ class Store:
                 write_warnings(self._database, warnings)
             self._masked_sums.forget()
         self._masked_sums.clean()
-        self._prune(keep | self._always_kept)
+        best = self.best()
+        self._prune(keep | self._always_kept | ({best.version} if best else set()))
 
     def write_masked_sum(self, masked: MaskedSum, content: Buffer) -> None:
         """Before learners are asked to open it."""

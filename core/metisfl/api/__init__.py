@@ -2,6 +2,7 @@
 
 from metisfl.api.documents import (
     ActivityDocument,
+    BestVersion,
     ConfusionMatrix,
     EvaluationDocument,
     EvaluatorDocument,
@@ -21,6 +22,7 @@ from metisfl.api.documents import (
 
 __all__ = [
     "ActivityDocument",
+    "BestVersion",
     "ConfusionMatrix",
     "EvaluationDocument",
     "EvaluatorDocument",

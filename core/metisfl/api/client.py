@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Generic, Literal, TypeAlias, TypeVar
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -20,6 +20,7 @@ from metisfl.host.downloads import SHA256_HEADER, save
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Response)
+Version: TypeAlias = int | Literal["best"]
 
 
 class DocumentError(ControllerApiError):
@@ -68,13 +69,13 @@ class ControllerClient(Generic[R]):
     def models(self) -> list[ModelDocument]:
         return self._read(Request("GET", "/v1/models"), list[ModelDocument])
 
-    def open_model(self, version: int | None = None, *, sent_only: bool = False) -> R:
+    def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
         """A version as a safetensors file; by default the published one, or else the newest. `sent_only`: only the
         tensors that are sent in every round are needed."""
         path = f"/v1/models/{'latest' if version is None else version}"
         return self._open(Request("GET", path, {"sentOnly": "true"} if sent_only else {}))
 
-    def save_model(self, target: Path, version: int | None = None) -> int:
+    def save_model(self, target: Path, version: Version | None = None) -> int:
         """Save and verify that file. Returns its size in bytes. Also raises DownloadError and OSError."""
         with self.open_model(version) as response:
             return save(response.chunks(), target, response.headers.get(SHA256_HEADER))

@@ -108,6 +108,15 @@ class GlobalModel(_Document):
     bytes: int
 
 
+class BestVersion(_Document):
+    """The stored version with the best value of the metric of spec.evaluation.best."""
+
+    version: int
+    metric: str
+    source: str = Field(description="Learners or Evaluators")
+    value: float
+
+
 class OutputDocument(_Document):
     """How deliveries to spec.output stand."""
 
@@ -166,6 +175,7 @@ class FederationDocument(_Document):
         default=[], description="Of the newest version that learners have evaluated, and the same for evaluators"
     )
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the published one")
+    best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     compiling: KernelProgress | None = Field(
         default=None, description="Kernels that are ready and needed, while a machine's first run compiles them"
     )

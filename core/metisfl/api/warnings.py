@@ -22,6 +22,8 @@ class WarningReason(StrEnum):
     """After a round, learners received exactly the same model as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
     """Version 0 met termination.targetMetric before any training."""
+    BEST_VERSION_MISSING = "BestVersionMissing"
+    """No version has the metric of evaluation.best, or the best one was deleted before that field was set."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"

@@ -10,6 +10,7 @@ import click
 from metisfl import __version__
 from metisfl.cli.archives import export, restore
 from metisfl.cli.bundle import bundle
+from metisfl.cli.compare import compare
 from metisfl.cli.crd import crd
 from metisfl.cli.install import install
 from metisfl.cli.join import join
@@ -84,6 +85,7 @@ def main() -> None:
 for _command in (
     validate,
     run,
+    compare,
     install,
     status,
     watch,

@@ -3,10 +3,26 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl.cli.options import cluster_options, connected_cluster
+
+if TYPE_CHECKING:
+    from metisfl.api.client import Version
+
+
+def parse_version(_context: click.Context, _option: click.Parameter, text: str | None) -> Version | None:
+    """The callback of options that choose a model version."""
+    if text is None:
+        return None
+    if text.lower() == "best":
+        return "best"
+    try:
+        return int(click.IntRange(min=0)(text))
+    except click.BadParameter:
+        raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'best'") from None
 
 
 @click.group()
@@ -29,11 +45,13 @@ def model() -> None:
 @click.option(
     "--version",
     "model_version",
-    metavar="N",
-    type=click.IntRange(min=0),
+    metavar="N|best",
+    callback=parse_version,
     help="Version to download.  [default: the published one, otherwise the newest]",
 )
-def get(name: str, output: Path, namespace: str | None, kube_context: str | None, model_version: int | None) -> None:
+def get(
+    name: str, output: Path, namespace: str | None, kube_context: str | None, model_version: Version | None
+) -> None:
     """Download the model of Federation NAME as a safetensors file.
 
     The download goes through the Kubernetes API server, so you need no other access to the cluster. You need permission
@@ -43,6 +61,7 @@ def get(name: str, output: Path, namespace: str | None, kube_context: str | None
     Examples:
       metisfl model get digits
       metisfl model get digits -n hospital -o digits.safetensors --version 7
+      metisfl model get digits -o best.safetensors --version best
     """
     from metisfl.display.formatting import size
     from metisfl.host.downloads import DownloadError

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from metisfl.api import EvaluationDocument, FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE
-from metisfl.api.client import ControllerClient, DocumentError
+from metisfl.api.client import ControllerClient, DocumentError, Version
 from metisfl.api.transport import Request
 from metisfl.archive import Manifest, verify
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
@@ -24,7 +24,7 @@ from metisfl.host.durability import sync
 T = TypeVar("T")
 
 
-def fetch_model(cluster: Cluster, name: str, version: int | None, target: Path) -> int:
+def fetch_model(cluster: Cluster, name: str, version: Version | None, target: Path) -> int:
     """Download a model of Federation `name`: the given version, else the published or newest one. Returns its size in
     bytes.
 
@@ -35,7 +35,7 @@ def fetch_model(cluster: Cluster, name: str, version: int | None, target: Path) 
         return save(stream.chunks(), target, stream.headers.get(SHA256_HEADER))
 
 
-def open_model(cluster: Cluster, name: str, version: int | None) -> Stream:
+def open_model(cluster: Cluster, name: str, version: Version | None) -> Stream:
     """The same model, to be read from the controller. Raises ClusterError as `fetch_model`."""
     found = federation(cluster, name)
     try:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
-from metisfl.api import KernelProgress
+from metisfl.api import BestVersion, FederationDocument, KernelProgress
 from metisfl.spec import Federation
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.termination import MetricSource
@@ -24,6 +24,11 @@ def duration(span: timedelta) -> str:
         return f"{minutes} min {seconds} s" if seconds else f"{minutes} min"
     hours, minutes = divmod(minutes, 60)
     return f"{hours} h {minutes} min" if minutes else f"{hours} h"
+
+
+def training_time(document: FederationDocument, now: datetime) -> timedelta:
+    """The time that terminal, web page and report show: from the beginning of the first round to the end, or to now."""
+    return (document.completion_time or now) - document.start_time if document.start_time else timedelta()
 
 
 def size(count: int) -> str:
@@ -54,6 +59,11 @@ def training_name(name: str) -> str:
 def evaluators_name(name: str) -> str:
     """Display name of a metric that evaluators have measured."""
     return f"evaluators' {name}"
+
+
+def best_text(best: BestVersion) -> str:
+    """`version 3, loss 0.41`."""
+    return f"version {best.version}, {_of(MetricSource(best.source), best.metric)} {number(best.value)}"
 
 
 def goal(federation: Federation) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from datetime import timedelta
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
@@ -14,7 +13,17 @@ from rich.text import Text
 
 from metisfl.api import EvaluatorDocument, FederationDocument, FederationState, LearnerDocument
 from metisfl.display.estimate import time_left
-from metisfl.display.formatting import activity_name, compiling, duration, goal, number, plural, shape, size
+from metisfl.display.formatting import (
+    activity_name,
+    compiling,
+    duration,
+    goal,
+    number,
+    plural,
+    shape,
+    size,
+    training_time,
+)
 from metisfl.display.interface import Snapshot
 from metisfl.display.trends import sparkline, trends
 from metisfl.spec import Federation
@@ -108,7 +117,7 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
     document, termination = snapshot.document, federation.spec.termination
     left = time_left(document, snapshot.rounds, termination.max_duration_seconds, snapshot.now)
     style = {FederationState.COMPLETE: "green", FederationState.FAILED: "red"}.get(document.state, "cyan")
-    times = _elapsed(snapshot)
+    times = duration(training_time(document, snapshot.now))
     if left is not None and not document.state.final:
         times += f"  at most {duration(left)} left"
     bar = Table.grid(padding=(0, 2))
@@ -133,11 +142,6 @@ def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> Renderabl
 def _reached(document: FederationDocument, unit: str) -> str:
     done, total = document.committed_rounds, document.max_rounds
     return f"{done}/{plural(total, unit)}" if total else plural(done, unit)
-
-
-def _elapsed(snapshot: Snapshot) -> str:
-    start, end = snapshot.document.start_time, snapshot.document.completion_time or snapshot.now
-    return duration(end - start) if start else duration(timedelta())
 
 
 def _learners(snapshot: Snapshot, width: int, most: int) -> RenderableType:

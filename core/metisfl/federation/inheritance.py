@@ -87,6 +87,7 @@ FIELDS: Mapping[Decision, tuple[str, ...]] = {
         "aggregation.fedStride",
         "aggregation.keepUpdates",
         "aggregation.serverOptimizer",
+        "evaluation.best",
         "evaluation.evaluatorWaitSeconds",
         "output",
         "protocol.asynchronous",

@@ -19,7 +19,7 @@ from metisfl.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl.local.inputs.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
 from metisfl.local.results.outcome import result_lines, shown_path
 from metisfl.local.results.record import RunRecord
-from metisfl.local.results.result import RunResult, as_data_frame, metrics_table
+from metisfl.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
 from metisfl.local.session import Limits
 from metisfl.spec import FederationFile, SpecError
 from metisfl.variables import LearnerVariable
@@ -88,6 +88,7 @@ def run(
     if not outcome.complete or outcome.model is None or outcome.report is None:
         raise RunError(summary)
     record = RunRecord.model_validate_json(folder.summary.read_bytes())
+    best, file = outcome.best, outcome.best_model
     return RunResult(
         metrics=as_data_frame(metrics_table(record)),
         rounds=outcome.rounds,
@@ -97,6 +98,7 @@ def run(
         report=outcome.report,
         summary=summary,
         warnings=list(outcome.warnings),
+        best=BestModel(best.version, best.metric, best.value, file) if best and file else None,
     )
 
 

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
-from metisfl.display.formatting import evaluators_name
+from metisfl.display.formatting import evaluators_name, training_time
 from metisfl.display.interface import Display
 from metisfl.host.files import write_text
 from metisfl.local.folder.run_folder import RunFolder
@@ -78,6 +78,7 @@ def run_federation(
             return _conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
         except Interrupted as interrupt:
             latest = session.latest if session else None
+            shown = _by_shown_name(latest) if latest else {}
             return Outcome(
                 complete=False,
                 final=False,
@@ -87,7 +88,9 @@ def run_federation(
                 seconds=time.monotonic() - began,
                 metrics=_metrics(latest.metrics) if latest else {},
                 evaluator_metrics=_metrics(latest.evaluator_metrics) if latest else {},
-                metric_versions=_metric_versions(latest) if latest else {},
+                metric_versions={name: metric.version for name, metric in shown.items()},
+                pooled={name: metric.pooled for name, metric in shown.items()},
+                training_seconds=_training_seconds(latest, datetime.now(UTC)) if latest else None,
                 interrupted=True,
                 warnings=latest.warnings if latest else (),
             )
@@ -153,8 +156,13 @@ def _conclude(
         seconds=seconds,
         metrics=_metrics(document.metrics),
         evaluator_metrics=_metrics(document.evaluator_metrics),
-        metric_versions=_metric_versions(document),
+        metric_versions={name: metric.version for name, metric in _by_shown_name(document).items()},
+        pooled={name: metric.pooled for name, metric in _by_shown_name(document).items()},
+        training_seconds=_training_seconds(document, record.created_at),
         model=findings.model,
+        model_version=document.global_model.version if document.global_model else None,
+        best=document.best,
+        best_model=findings.best,
         output=document.output.url if document.output and document.output.delivered is not None else None,
         report=folder.report,
         warnings=document.warnings,
@@ -166,6 +174,10 @@ def _metrics(values: Iterable[MetricValue]) -> dict[str, float]:
     return {metric.name: metric.value for metric in values}
 
 
-def _metric_versions(document: FederationDocument) -> dict[str, int]:
-    own = {metric.name: metric.version for metric in document.metrics}
-    return own | {evaluators_name(metric.name): metric.version for metric in document.evaluator_metrics}
+def _by_shown_name(document: FederationDocument) -> dict[str, MetricValue]:
+    own = {metric.name: metric for metric in document.metrics}
+    return own | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
+
+
+def _training_seconds(document: FederationDocument, now: datetime) -> float | None:
+    return training_time(document, now).total_seconds() if document.start_time else None

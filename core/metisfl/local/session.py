@@ -81,6 +81,7 @@ class Findings:
     activities: Sequence[ActivityDocument]
     evaluations: Sequence[EvaluationDocument]
     model: Path | None
+    best: Path | None
 
 
 class Session:
@@ -212,8 +213,8 @@ class Session:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
 
     def collect(self) -> Findings | None:
-        """All documents of the controller, and the newest model; None if the controller does not respond. Raises
-        DiskError."""
+        """All documents of the controller, and the newest and the best model; None if the controller does not
+        respond. Raises DiskError."""
         if self._client is None:
             return None
         try:
@@ -222,8 +223,10 @@ class Session:
             evaluations = self._client.evaluations(evaluated_version(document), 1)
         except ControllerApiError:
             return None
-        model = self._save_model() if document.global_model else None
-        return Findings(document, rounds, models, activities, evaluations, model)
+        model = self._save_model(self._folder.model) if document.global_model else None
+        self._folder.best.unlink(missing_ok=True)  # of a run that was resumed
+        best = self._save_model(self._folder.best, document.best.version) if document.best else None
+        return Findings(document, rounds, models, activities, evaluations, model, best)
 
     def close(self) -> None:
         """Close the connection to the controller."""
@@ -232,15 +235,15 @@ class Session:
     def _token(self) -> str:
         return read_token(self._folder.token)
 
-    def _save_model(self) -> Path | None:
+    def _save_model(self, file: Path, version: int | None = None) -> Path | None:
         assert self._client is not None
         try:
             with disk_errors(self._folder.root):
-                self._client.save_model(self._folder.model)
+                self._client.save_model(file, version)
         except (ControllerApiError, DownloadError, OSError) as error:
             self._display.note(f"the model could not be saved: {error}")
             return None
-        return self._folder.model
+        return file
 
     def _controller_launch(self, endpoints: Endpoints | None) -> Launch:
         return controller_launch(self._federation, self._folder, self._host, self._uid, endpoints)

@@ -13,14 +13,19 @@ from hashlib import sha256
 from importlib.resources import files
 from string import Template
 
+from pydantic import BaseModel
+
 from metisfl.api.changes import ChangesDocument
+from metisfl.page.comparison import Comparison
 
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table"),
-    *("summary", "warnings", "metrics", "sites", "timeline", "learners", "models", "rounds"),
+    *("summary", "warnings", "metrics", "confusion", "sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),
 )
 """Each module only imports from those before it."""
+
+_COMPARISON_MODULES = ("format", "elements", "series", "charts", "table", "comparison")
 
 _OWN_SERVER = "'self'"
 _IMPORT_OR_EXPORT = re.compile(r"^(import .*\n|export )", re.MULTILINE)
@@ -33,44 +38,48 @@ def live_page() -> str:
 
 def report_page(data: ChangesDocument) -> str:
     """The page with this data only."""
-    text = data.model_dump_json(by_alias=True, exclude_none=True)
+    return _page(_json(data), connect="'none'")
+
+
+def comparison_page(data: Comparison) -> str:
+    """The page of `metisfl compare`."""
+    return _page(_json(data), connect="'none'", template="comparison.html", modules=_COMPARISON_MODULES)
+
+
+def _json(data: BaseModel) -> str:
     # In a script element, only this character can start markup.
-    return _page(text.replace("<", "\\u003c"), connect="'none'")
+    return data.model_dump_json(by_alias=True, exclude_none=True).replace("<", "\\u003c")
 
 
 def headers() -> dict[str, str]:
     """HTTP headers for the live page."""
     return {
-        "Content-Security-Policy": f"{_policy(_OWN_SERVER)}; frame-ancestors 'none'",
+        "Content-Security-Policy": f"{_policy(_OWN_SERVER, _MODULES)}; frame-ancestors 'none'",
         "Cache-Control": "no-cache",
         "Referrer-Policy": "no-referrer",
         "X-Content-Type-Options": "nosniff",
     }
 
 
-def _page(data: str, connect: str) -> str:
-    template = Template(_asset("page.html"))
-    return template.substitute(policy=_policy(connect), style=_asset("page.css"), data=data, script=_script())
+def _page(data: str, connect: str, template: str = "page.html", modules: tuple[str, ...] = _MODULES) -> str:
+    parts = {"policy": _policy(connect, modules), "style": _asset("page.css"), "script": joined(*modules)}
+    return Template(_asset(template)).substitute(parts, data=data)
 
 
 @cache
-def _policy(connect: str) -> str:
+def _policy(connect: str, modules: tuple[str, ...]) -> str:
     """Only allows what the page itself contains."""
-    style, script = _digest(_asset("page.css")), _digest(_script())
+    style, script = _digest(_asset("page.css")), _digest(joined(*modules))
     return (
         f"default-src 'none'; script-src '{script}'; style-src '{style}'; img-src data:; connect-src {connect}; "
         "base-uri 'none'; form-action 'none'"
     )
 
 
+@cache
 def joined(*modules: str) -> str:
     """The text of some of the script's modules, as one."""
     return "\n".join(_IMPORT_OR_EXPORT.sub("", _asset(f"{name}.js")) for name in modules)
-
-
-@cache
-def _script() -> str:
-    return joined(*_MODULES)
 
 
 @cache

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from metisfl.spec import (
     aggregation,
     aggregators,
+    best,
     compatibility,
     controller,
     expose,
@@ -49,6 +50,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     *selection.CONSTRAINTS,
     *termination.CONSTRAINTS,
     *training.CONSTRAINTS,
+    *best.CONSTRAINTS,
     *transport.CONSTRAINTS,
     *groups.CONSTRAINTS,
     *aggregators.CONSTRAINTS,

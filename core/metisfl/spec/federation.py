@@ -13,6 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field, StringConstraints, model_vali
 
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregators import ParentSpec
+from metisfl.spec.best import BestSpec, default_best
 from metisfl.spec.constraints import check
 from metisfl.spec.controller import ControllerSpec
 from metisfl.spec.fields import SpecModel
@@ -85,6 +86,11 @@ class FederationSpec(SpecModel):
         if self.privacy is None or any(group.aggregator for group in self.learner_groups):
             return None
         return self.privacy.secure_aggregation
+
+    @property
+    def best(self) -> BestSpec | None:
+        """What makes a version the best one; None if none is kept."""
+        return self.evaluation.best or default_best(self.termination)
 
     @property
     def training_groups(self) -> list[LearnerGroup]:

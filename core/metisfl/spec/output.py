@@ -19,6 +19,7 @@ OutputUrl = Annotated[str, StringConstraints(pattern=rf"^({_BUCKET}|{_LAKE})$", 
 
 class OutputVersions(StrEnum):
     FINAL = "Final"
+    BEST = "Best"
     ALL = "All"
 
 
@@ -38,8 +39,8 @@ class OutputSpec(SpecModel):
     that is named after the federation. Put credentials in the Secret, not in the URL."""
 
     versions: OutputVersions = OutputVersions.FINAL
-    """Final: only the published model, at the end. All: also each committed version, except those that newer versions
-    overtake before they are copied."""
+    """Final: only the published model, at the end. Best: also the best version (evaluation.best), at the end. All:
+    also each committed version, except those that newer versions overtake before they are copied."""
 
     secret_ref: SecretRef | None = None
     """Secret with the credentials. Without it, the controller uses the credentials that its pod gets by other means."""

@@ -6,6 +6,7 @@ from typing import Annotated
 
 from pydantic import Field
 
+from metisfl.spec.best import BestSpec
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.fields import DecimalString, SpecModel
 
@@ -48,6 +49,8 @@ class EvaluationSpec(SpecModel):
 
     evaluator_wait_seconds: Annotated[int, Field(ge=0, le=86_400)] = 60
     """How long the federation waits at its end for evaluators to report on the last version."""
+
+    best: BestSpec | None = None
 
 
 def _epochs_or_steps(training: Json) -> bool:

@@ -19,6 +19,7 @@ CHECKS = (
     metrics.check_evaluations,
     metrics.check_member_evaluations,
     metrics.check_evaluator,
+    metrics.check_best_version,
     metrics.check_training_metrics,
     masks.check_uploads,
     learner_state.check_control_variates,

@@ -46,6 +46,23 @@ def check_evaluator(record: Record) -> None:
             assert_same(found, expected, f"version {version} at the evaluator")
 
 
+def check_best_version(record: Record) -> None:
+    """The values in the history are those that `check_evaluations` has checked."""
+    best = record.summary["document"]["best"]
+    assert bool(best) == (record.best is not None) == record.plan.has("best"), f"the best version is {best}"
+    if best:
+        scores = dict(
+            record.query(
+                "SELECT version, value FROM evaluations WHERE name = 'score' AND source = 'Learners' AND conclusive "
+                "ORDER BY version"
+            )
+        )
+        expected = max(scores, key=scores.get)
+        assert (best["version"], best["value"]) == (expected, scores[expected]), f"{best} is not the best of {scores}"
+        wrong = model.differing(record.best, model.complete(record.plan, record.versions[expected]))
+        assert not wrong, f"best.safetensors has wrong tensors: {wrong}"
+
+
 def check_training_metrics(record: Record) -> None:
     """Of several updates of a member in one buffer, the last one counts."""
     plan = record.plan

@@ -35,6 +35,7 @@ class Record:
         self.plan, self.journal, self._output = plan, Journal(folder), folder / "out"
         self.summary = json.loads((self._output / "summary.json").read_text())
         self.published = load_file(self._output / "model.safetensors")
+        self.best = load_file(best) if (best := self._output / "best.safetensors").exists() else None
         self.trainings = self.journal.read("trained")
         self.uploads = self.journal.read("upload")
         self.versions = {

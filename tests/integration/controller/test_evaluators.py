@@ -13,9 +13,8 @@ GROUPS = [{"name": "a", "replicas": 1}, {"name": "judge", "role": "Evaluator"}]
 
 async def test_an_evaluator_gets_every_version_and_its_metrics_are_kept_apart(served: Served) -> None:
     termination = {"maxRounds": 2, "targetMetric": {"name": "accuracy", "atLeast": "2", "source": "Evaluators"}}
-    async with served(
-        learnerGroups=GROUPS, termination=termination, learner={"entrypoint": "m:C", "partitions": 2}
-    ) as table:
+    spec = {"learnerGroups": GROUPS, "termination": termination, "learner": {"entrypoint": "m:C", "partitions": 2}}
+    async with served(**spec) as table:
         learner, judge = table.player("a-0"), table.player("judge-0")
         terms = await judge.join()
         assert (terms.evaluator, terms.partition.index, terms.partition.count) == (True, 0, 1)
@@ -43,8 +42,10 @@ async def test_an_evaluator_gets_every_version_and_its_metrics_are_kept_apart(se
         assert [each["id"] for each in status["evaluators"]] == ["judge-0"]
         assert (status["desiredLearners"], status["desiredEvaluators"]) == (1, 1)
         assert (status["evaluators"][0]["evaluations"], status["evaluators"][0]["missed"]) == (3, 0)
-        assert status["metrics"] == [{"name": "accuracy", "value": 0.25, "version": 2, "examples": 5}]
-        assert status["evaluatorMetrics"] == [{"name": "accuracy", "value": 0.75, "version": 2, "examples": 40}]
+        assert status["metrics"] == [{"name": "accuracy", "value": 0.25, "version": 2, "examples": 5, "pooled": False}]
+        assert status["evaluatorMetrics"] == [
+            {"name": "accuracy", "value": 0.75, "version": 2, "examples": 40, "pooled": False}
+        ]
         rounds = (await table.get("/v1/rounds")).json()
         assert [entry["participants"] for entry in rounds] == [["a-0"], ["a-0"]]
         assert [entry["evaluatorMetrics"][0]["value"] for entry in rounds] == [0.6, 0.75]
@@ -54,7 +55,7 @@ async def test_an_evaluator_gets_every_version_and_its_metrics_are_kept_apart(se
         assert 'metisfl_model_metric{federation="test",metric="accuracy",source="Evaluators"} 0.75' in text
         assert 'metisfl_model_metric{federation="test",metric="accuracy",source="Learners"} 0.25' in text
     # And all of it again from the store.
-    async with served(learnerGroups=GROUPS, termination=termination) as table:
+    async with served(**spec) as table:
         assert (await table.status())["evaluatorMetrics"] == status["evaluatorMetrics"]
 
 

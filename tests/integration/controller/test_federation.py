@@ -104,7 +104,7 @@ async def test_a_federation_is_fed_avg_to_the_bit(controller: Callable[..., Any]
     assert (status["state"], status["reason"]) == ("Complete", "MaxRoundsReached")
     assert (status["committedRounds"], status["currentRound"], status["maxRounds"]) == (ROUNDS, ROUNDS, ROUNDS)
     assert status["globalModel"]["version"] == ROUNDS
-    assert status["metrics"] == [{"name": "accuracy", "value": 1.0, "version": ROUNDS, "examples": 87}]
+    assert status["metrics"] == [{"name": "accuracy", "value": 1.0, "version": ROUNDS, "examples": 87, "pooled": False}]
     assert {x["id"]: x["contributions"] for x in status["learners"]} == dict.fromkeys(EXAMPLES, ROUNDS)
 
     rounds = (await table.get("/v1/rounds")).json()

@@ -156,7 +156,9 @@ async def test_killed_while_the_last_version_is_evaluated(controller: Controller
         await player.evaluate(await player.task("EVALUATE"), accuracy=value)
     for player in players:
         await player.task("STOP")
-    assert (await table.status())["metrics"] == [{"name": "accuracy", "value": 0.5, "version": 1, "examples": 10}]
+    assert (await table.status())["metrics"] == [
+        {"name": "accuracy", "value": 0.5, "version": 1, "examples": 10, "pooled": False}
+    ]
 
 
 async def test_killed_between_the_metrics_that_meet_the_target_and_the_outcome(

@@ -236,6 +236,14 @@ VALID = {
             },
         },
     ),
+    "a best version that is delivered": changed(
+        "spec",
+        {
+            **MINIMAL["spec"],
+            "evaluation": {"best": {"metric": "loss", "goal": "Minimise"}},
+            "output": {"url": "s3://a", "versions": "Best"},
+        },
+    ),
     "a plateau": changed("spec.termination.plateau", {"metric": "accuracy", "goal": "Maximise", "rounds": 3}),
     "shares for those that train": changed(
         "spec",
@@ -499,6 +507,10 @@ INVALID_BY_RULE = {
     "plateau by evaluators that are not there": changed(
         "spec.termination.plateau", {"metric": "a", "goal": "Maximise", "source": "Evaluators"}
     ),
+    "best by evaluators that are not there": changed(
+        "spec.evaluation.best", {"metric": "a", "goal": "Maximise", "source": "Evaluators"}
+    ),
+    "delivery of a best version without a metric": changed("spec.output", {"url": "s3://a", "versions": "Best"}),
     "Random without its member": changed("spec.selection.type", "Random"),
     "RoundRobin without its member": changed("spec.selection.type", "RoundRobin"),
     "PowerOfChoice without its member": changed("spec.selection.type", "PowerOfChoice"),

@@ -52,13 +52,17 @@ async def train_a_round(table: Any) -> dict[str, Any]:
     return newest
 
 
+METRICS = ("metrics", "evaluatorMetrics")
+
+
 async def check_history(table: Any, stored: Path) -> None:
     """Everything that the first release said of its rounds is said now; there may be more."""
     said = json.loads((stored / "said.json").read_text())
     rounds = (await table.get("/v1/rounds")).json()
     # The metrics of the last one were still to come.
     for before, now in zip(said["/v1/rounds"][:-1], rounds, strict=False):
-        assert {**now, **before} == now
+        means = {key: [{**each, "pooled": False} for each in before[key]] for key in before if key in METRICS}
+        assert {**now, **before, **means} == now
     before = {model["version"]: model["sha256"] for model in said["/v1/models"]}
     now = {model["version"]: model["sha256"] for model in (await table.get("/v1/models")).json()}
     common = before.keys() & now.keys()

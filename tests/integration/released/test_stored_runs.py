@@ -51,4 +51,4 @@ def test_a_stored_run_keeps_its_history_and_ends_with_the_right_model(name, opti
     now = json.loads((output / "summary.json").read_text())["rounds"]
     assert len(now) == ROUNDS
     assert [each["endedAt"] for each in now[:STORED_ROUNDS]] == [each["endedAt"] for each in before]
-    assert now[0]["metrics"] == before[0]["metrics"]
+    assert now[0]["metrics"] == [{**metric, "pooled": False} for metric in before[0]["metrics"]]

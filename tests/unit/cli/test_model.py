@@ -46,9 +46,10 @@ def test_namespace_and_context_can_be_chosen(
     assert get(*options).exit_code == 0
 
 
-def test_a_version_can_be_chosen(server: ApiServer, get: Callable[..., Result]) -> None:
-    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", "7"): model()}
-    assert get("--version", "7").exit_code == 0
+@pytest.mark.parametrize("version", ["7", "best"])
+def test_a_version_can_be_chosen(server: ApiServer, get: Callable[..., Result], version: str) -> None:
+    server.answers = {OBJECT.format("lab"): federation(), PROXY.format("lab", version): model()}
+    assert get("--version", version).exit_code == 0
 
 
 def test_a_damaged_model_is_not_kept(server: ApiServer, get: Callable[..., Result], tmp_path: Path) -> None:

@@ -91,6 +91,10 @@ class RunFolder:
         return self.root / "model.safetensors"
 
     @property
+    def best(self) -> Path:
+        return self.root / "best.safetensors"
+
+    @property
     def plan(self) -> Path:
         """The partition plan of an archive, if the run continues from one."""
         return self.root / "partition-plan.json"
@@ -194,7 +198,7 @@ class RunFolder:
 
     def _remove_left_overs(self) -> None:
         """Remove temporary files of a run that was killed."""
-        for file in (self.federation, self.plan, self.token, self.model, self.report, self.summary):
+        for file in (self.federation, self.plan, self.token, self.model, self.best, self.report, self.summary):
             remove_left_overs(file)
 
     def _describe(self, federation: Federation, uid: str) -> None:

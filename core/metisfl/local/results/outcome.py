@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
-from metisfl.api import WarningDocument
-from metisfl.display.formatting import duration, evaluators_name, number, plural
+from metisfl.api import BestVersion, WarningDocument
+from metisfl.display.formatting import best_text, duration, evaluators_name, number, plural
 from metisfl.display.warnings import warning_lines
 from metisfl.local.folder.run_folder import RunFolder
 
@@ -34,12 +34,23 @@ class Outcome:
     message: str
     rounds: int
     seconds: float
+    """The duration of the whole command."""
+
     metrics: dict[str, float] = field(default_factory=dict)
     evaluator_metrics: dict[str, float] = field(default_factory=dict)
     metric_versions: dict[str, int] = field(default_factory=dict)
     """The version that each metric belongs to, by the name that `result_lines` shows."""
 
+    pooled: dict[str, bool] = field(default_factory=dict)
+    """Whether each metric is pooled, by the same names."""
+
+    training_seconds: float | None = None
+    """See `training_time`. None if no round has begun."""
+
     model: Path | None = None
+    model_version: int | None = None
+    best: BestVersion | None = None
+    best_model: Path | None = None
     report: Path | None = None
     output: str | None = None
     """Folder at spec.output that contains the model."""
@@ -63,6 +74,9 @@ class Outcome:
             "evaluatorMetrics": self.evaluator_metrics,
             "seconds": round(self.seconds, 3),
             "model": str(self.model) if self.model else None,
+            "trainingSeconds": None if self.training_seconds is None else round(self.training_seconds, 3),
+            "pooledMetrics": [name for name in self.metrics if self.pooled.get(name)],
+            "best": self.best and {**self.best.model_dump(), "model": self.best_model and str(self.best_model)},
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
@@ -74,7 +88,9 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     """The result, and where the files are, as lines for a terminal."""
     why = ": ".join(filter(None, [outcome.reason, outcome.message]))
     word = "complete" if outcome.complete else "interrupted" if outcome.interrupted else "failed"
-    spent = duration(timedelta(seconds=outcome.seconds))
+    spent = duration(
+        timedelta(seconds=outcome.seconds if outcome.training_seconds is None else outcome.training_seconds)
+    )
     rounds = f" after {plural(outcome.rounds, 'round')}" if outcome.rounds else ""
     lines = [f"{word}{rounds} in {spent}{f' ({why})' if why else ''}"]
     if outcome.failed_process:
@@ -86,9 +102,16 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     for name, value in metrics.items():
         version = outcome.metric_versions.get(name)
         of_version = "" if version is None else f" (version {version})"
-        lines.append(f"  {name:<{max(width, 8)}} {number(value)}{of_version}")
-    paths = {"model": outcome.model, "report": outcome.report, "logs": folder.logs, "history": folder.history}
-    lines += [f"  {name:<8} {shown_path(path)}" for name, path in paths.items() if path and path.exists()]
+        kind = {True: ", pooled", False: ", mean over sites", None: ""}[outcome.pooled.get(name)]
+        lines.append(f"  {name:<{max(width, 8)}} {number(value)}{of_version}{kind}")
+    paths = {
+        "model": (outcome.model, f" (version {outcome.model_version})" if outcome.best else ""),
+        "best": (outcome.best_model, f" ({best_text(outcome.best)})" if outcome.best else ""),
+        "report": (outcome.report, ""),
+        "logs": (folder.logs, ""),
+        "history": (folder.history, ""),
+    }
+    lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
     lines += [f"  output   {outcome.output}"] if outcome.output else []
     lines += [f"warning: {line}" for line in warning_lines(outcome.warnings)]
     if not outcome.final and not outcome.complete:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import platform
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from datetime import datetime
 from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
 
-from pydantic import BaseModel, ConfigDict
+import yaml
+from pydantic import BaseModel, ConfigDict, ValidationError
 from pydantic.alias_generators import to_camel
 
 import metisfl
@@ -19,6 +22,7 @@ from metisfl.api import (
     RoundDocument,
     WarningDocument,
 )
+from metisfl.spec import Federation, SpecError, parse_federation
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
 
@@ -49,6 +53,31 @@ class RunRecord(BaseModel):
     seconds: float
     created_at: datetime
     versions: dict[str, str]
+
+    @property
+    def federation(self) -> Federation:
+        """Raises SpecError."""
+        return parse_federation(yaml.safe_load(self.federation_yaml))
+
+
+class RecordError(Exception):
+    """A folder does not have the summary of a run. The message says why."""
+
+
+def read_record(summary: Path) -> RunRecord:
+    """Raises RecordError."""
+    try:
+        record = RunRecord.model_validate_json(summary.read_bytes().removeprefix(BOM_UTF8))
+        _ = record.federation
+    except (FileNotFoundError, NotADirectoryError):
+        raise RecordError(
+            f"{summary.parent} has no {summary.name}: give the output folder of a run that has ended or failed"
+        ) from None
+    except OSError as error:
+        raise RecordError(f"{summary} cannot be read: {error.strerror or error}") from error
+    except (ValidationError, SpecError, yaml.YAMLError) as error:
+        raise RecordError(f"{summary} is damaged, or not the summary of a run of this or an earlier release") from error
+    return record
 
 
 def installed_versions() -> dict[str, str]:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import yaml
-
 from metisfl.api.changes import ChangesDocument, RunDocument, head, summaries
 from metisfl.host.files import write_text
 from metisfl.host.urls import redacted
 from metisfl.local.results.record import RunRecord
 from metisfl.page import report_page
 from metisfl.page.content import settings_document
-from metisfl.spec import parse_federation
 
 
 def write_report(record: RunRecord, target: Path) -> None:
@@ -23,7 +20,7 @@ def write_report(record: RunRecord, target: Path) -> None:
 def render(record: RunRecord) -> str:
     """The page for one run."""
     document = record.document
-    federation = parse_federation(yaml.safe_load(record.federation_yaml))
+    federation = record.federation
     return report_page(
         ChangesDocument(
             settings=settings_document(federation).model_copy(update={"yaml": redacted(record.federation_yaml)}),

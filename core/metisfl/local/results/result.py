@@ -68,6 +68,21 @@ def as_data_frame(table: MetricsTable) -> Any:
     return pandas.DataFrame(table)
 
 
+@dataclass(frozen=True)
+class BestModel:
+    """The version with the best value of the metric of `spec.evaluation.best`."""
+
+    version: int
+    metric: str
+    value: float
+    model_file: Path
+
+    @cached_property
+    def model(self) -> Model:
+        """Names of tensors to arrays, as `RunResult.model`."""
+        return read_model(self.model_file)
+
+
 @dataclass(frozen=True, repr=False)
 class RunResult:
     """A federation that is complete."""
@@ -91,6 +106,9 @@ class RunResult:
 
     warnings: list[WarningDocument] = field(default_factory=list)
     """Problems on the way, each with `reason`, `learner`, `message` and the number of `rounds`."""
+
+    best: BestModel | None = None
+    """None if the federation has neither `evaluation.best`, nor a plateau or target."""
 
     @cached_property
     def model(self) -> Model:

@@ -34,7 +34,7 @@ class Chart {
 
   /** An SVG element with grid lines and labels, and the functions from values to its coordinates. */
   axes(width, [left, right], [low, high]) {
-    const { unit } = this.data, marks = ticks(low, high, 5), labels = marks.map((mark) => number(mark));
+    const { unit, continuous } = this.data, marks = ticks(low, high, 5), labels = marks.map((mark) => number(mark));
     const margin = 14 + LETTER_WIDTH * Math.max(unit.length, ...labels.map((label) => label.length));
     const x = (value) => margin + ((value - left) / (right - left || 1)) * (width - margin - 8);
     const y = (value) => HEIGHT - BOTTOM - ((value - low) / (high - low || 1)) * (HEIGHT - BOTTOM - TOP);
@@ -43,9 +43,9 @@ class Chart {
       svgElement("line", { x1: margin, x2: width, y1: y(mark), y2: y(mark) }),
       svgElement("text", { x: margin - 8, y: y(mark) + 4, "text-anchor": "end" }, labels[index]),
     ));
-    const numbers = right > left ? ticks(left, right, Math.max(2, Math.min(8, width / 70)), true) : [left];
+    const numbers = right > left ? ticks(left, right, Math.max(2, Math.min(8, width / 70)), !continuous) : [left];
     for (const mark of numbers) {
-      svg.append(svgElement("text", { x: x(mark), y: HEIGHT - 4, "text-anchor": "middle" }, String(mark)));
+      svg.append(svgElement("text", { x: x(mark), y: HEIGHT - 4, "text-anchor": "middle" }, continuous ? number(mark) : String(mark)));
     }
     svg.append(svgElement("text", { x: 0, y: HEIGHT - 4 }, unit));
     return { svg, x, y };
@@ -54,7 +54,7 @@ class Chart {
 
 /**
  * Curves over round numbers: {lines: [{name, kind, points}], target, unit}. The pointer, or the arrow keys, select a
- * round, whose values the legend then shows.
+ * round, whose values the legend then shows. With `continuous`, the curves are over an amount, such as seconds.
  */
 export class LineChart extends Chart {
   constructor(label) {
@@ -113,13 +113,13 @@ export class LineChart extends Chart {
   }
 
   updateLegend() {
-    const { lines, target, unit } = this.data, { selected } = this;
+    const { lines, target, unit, continuous } = this.data, { selected } = this;
     const entries = lines.map(({ name, kind, points }) => {
-      const point = points.find(([round]) => round === selected);
+      const point = points.findLast(([at]) => (continuous ? at <= selected : at === selected));
       return element("span", { class: `line ${kind}` }, point ? `${name} ${number(point[1])}` : name);
     });
     if (target !== undefined) entries.push(element("span", { class: "dashed" }, `target ${number(target)}`));
-    if (selected !== undefined) entries.push(element("b", {}, `${unit} ${selected}`));
+    if (selected !== undefined) entries.push(element("b", {}, continuous ? `${number(selected)} ${unit}` : `${unit} ${selected}`));
     this.legend.replaceChildren(...entries);
   }
 }
@@ -151,7 +151,7 @@ export class BarChart extends Chart {
 /** Values of one metric on a line, a point for each site: what `spreadOf` returns. */
 export class SpreadChart extends Chart {
   create(width) {
-    const { rows, mean } = this.data, height = rows.length * ROW_HEIGHT;
+    const { rows, mean, pooled } = this.data, height = rows.length * ROW_HEIGHT;
     const values = rows.flatMap(({ points }) => points.map(({ value }) => value)).concat(mean ?? []);
     const [low, high] = paddedRange(values), x = (value) => 8 + ((value - low) / (high - low)) * (width - 16);
     const svg = svgElement("svg", { viewBox: `0 0 ${width} ${height + BOTTOM}`, height: height + BOTTOM, "aria-hidden": "true" });
@@ -174,13 +174,13 @@ export class SpreadChart extends Chart {
     });
     this.legend.replaceChildren(
       ...rows.map(({ name, kind }) => element("span", { class: `round ${kind}` }, name)),
-      ...(mean === undefined ? [] : [element("span", { class: "dashed" }, `mean ${number(mean)}`)]),
+      ...(mean === undefined ? [] : [element("span", { class: "dashed" }, `${pooled ? "pooled" : "mean"} ${number(mean)}`)]),
     );
     return svg;
   }
 }
 
-const colourOf = (index) => `series-${(index % COLOURS) + 1}`;
+export const colourOf = (index) => `series-${(index % COLOURS) + 1}`;
 
 /** From the least to the largest value, and a tenth more on both sides. */
 function paddedRange(values) {

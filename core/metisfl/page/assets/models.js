@@ -26,13 +26,13 @@ export class ModelsSection {
     const names = new Set(models.flatMap((model) => (model.metrics ?? []).map(({ name }) => name)));
     const metric = (model, name) => model.metrics?.find((each) => each.name === name)?.value;
     this.table.update([
-      { title: "version", cell: ({ version }) => version },
+      { title: "version", cell: ({ version }) => (version === state.federation.best?.version ? `${version} (best)` : version) },
       ...[...names].slice(0, MAX_METRICS).map((name) => ({ title: name, number: true, cell: (model) => decimals(metric(model, name)) })),
       { title: "size", number: true, cell: ({ bytes }) => size(bytes) },
       { title: "SHA-256", kind: "checksum", cell: ({ sha256 }) => ({ text: sha256, title: sha256 }) },
       this.download
         ? { title: "file", create: ({ version }) => this.createButton(version) }
-        : { title: "file", cell: ({ version }) => (version === state.federation.globalModel?.version ? "model.safetensors" : "") },
+        : { title: "file", cell: ({ version }) => fileNames(state.federation, version) },
     ], models, ({ version }) => version);
   }
 
@@ -45,6 +45,10 @@ export class ModelsSection {
     });
     return button;
   }
+}
+
+function fileNames({ globalModel, best }, version) {
+  return [version === globalModel?.version && "model.safetensors", version === best?.version && "best.safetensors"].filter(Boolean).join(", ");
 }
 
 /** Newest first. The list of a finished run may lack its result. */

@@ -1,5 +1,6 @@
 // All sections of the page, which show one State.
 
+import { ConfusionSection } from "./confusion.js";
 import { find, setText, show } from "./elements.js";
 import { LearnersSection } from "./learners.js";
 import { MetricsSection } from "./metrics.js";
@@ -27,7 +28,8 @@ class SettingsSection {
  * changes once a second. There is always a federation.
  */
 const SECTIONS = [
-  WarningsSection, MetricsSection, SitesSection, TimelineSection, LearnersSection, ModelsSection, RoundsSection, SettingsSection,
+  WarningsSection, MetricsSection, ConfusionSection, SitesSection, TimelineSection, LearnersSection, ModelsSection,
+  RoundsSection, SettingsSection,
 ];
 
 export class Page {

@@ -25,7 +25,9 @@ export class SitesSection {
     const [{ version }] = evaluations, names = metricNames(evaluations);
     setText(find("#sites p"), `Version ${version} on each learner's own held-out examples.`);
     const means = new Map((federation.metrics ?? []).map((metric) => [metric.name, metric.version === version ? metric.value : undefined]));
-    const spreads = names.map((name) => spreadOf(name, evaluations, means.get(name))).filter(({ rows }) => rows.length).slice(0, MAX_CHARTS);
+    const pooled = new Set((federation.metrics ?? []).filter((metric) => metric.pooled).map(({ name }) => name));
+    const spreads = names.map((name) => ({ ...spreadOf(name, evaluations, means.get(name)), pooled: pooled.has(name) }))
+      .filter(({ rows }) => rows.length).slice(0, MAX_CHARTS);
     resize(this.cards, spreads.length, () => this.createCard());
     spreads.forEach((spread, index) => this.updateCard(this.cards.children[index], spread));
     show(this.table.node, !inAggregate);

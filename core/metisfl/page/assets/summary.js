@@ -2,7 +2,7 @@
 
 import { activityText } from "./activities.js";
 import { element, find, resize, setText, show } from "./elements.js";
-import { number, plural, seconds, size, wholeDuration } from "./format.js";
+import { duration, number, plural, seconds, size, wholeDuration } from "./format.js";
 import { isHealthy } from "./state.js";
 
 const STATES = {
@@ -60,7 +60,7 @@ function showTimes(state) {
   setText(find("#left"), moves ? `at most ${wholeDuration(Math.max(0, seconds(endsBy) - state.now))} left` : "");
   const elapsed = find("#elapsed");
   if (!elapsed || !federation?.startTime) return;
-  setText(elapsed, wholeDuration(run?.seconds ?? state.now - seconds(federation.startTime)));
+  setText(elapsed, (final || run ? duration : wholeDuration)(state.now - seconds(federation.startTime)));
 }
 
 /** What the run does or waits for, in a sentence. */
@@ -76,11 +76,16 @@ function statusText({ federation, learners }) {
 
 function showFigures(state) {
   const { federation, run, members, final, learners, absent } = state;
-  const metric = (label, { value, version }) => ({ label, value: number(value), remark: `version ${version}` });
+  const metric = (label, { value, version, pooled }) =>
+    ({ label, value: number(value), remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}` });
   const figures = [
     ...(federation.metrics ?? []).slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
     ...(federation.evaluatorMetrics ?? []).slice(0, MAX_EVALUATOR_METRICS).map((each) => metric(`evaluators' ${each.name}`, each)),
   ];
+  if (federation.best) {
+    const { metric: name, source, value, version } = federation.best;
+    figures.push({ label: `best ${source === "Evaluators" ? "evaluators' " : ""}${name}`, value: number(value), remark: `version ${version}` });
+  }
   if (!final && !run && !absent) {
     const problems = members.filter((learner) => !isHealthy(learner)).length;
     const connected = [...learners.values()].filter((learner) => learner.connected).length;

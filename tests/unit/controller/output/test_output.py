@@ -53,6 +53,7 @@ class CommittedState:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.outcome: Outcome | None = None
+        self.best = None
         self.version_metrics: dict[int, Any] = {}
         self.store = self
         self._versions: list[StoredVersion] = []

@@ -1,0 +1,27 @@
+// Confusion matrices over the held-out examples of all sites.
+
+import { element, find, show } from "./elements.js";
+import { Table } from "./table.js";
+
+export class ConfusionSection {
+  static fields = ["federation"];
+
+  update({ federation }) {
+    const matrices = federation.confusionMatrices ?? [], shown = JSON.stringify(matrices);
+    if (shown === this.shown) return;
+    this.shown = shown;
+    show(find("#confusion"), matrices.length > 0);
+    find("#confusion div").replaceChildren(...matrices.flatMap(({ version, source, counts }) => {
+      const caption = `Version ${version} on the held-out examples of all ${source.toLowerCase()}.`, table = new Table(caption);
+      table.update([
+        { title: "class", cell: (actual) => actual },
+        ...counts.map((_, predicted) => ({
+          title: `predicted ${predicted}`,
+          number: true,
+          cell: (actual) => ({ text: counts[actual][predicted], kind: actual === predicted ? "correct" : "" }),
+        })),
+      ], [...counts.keys()], (actual) => actual);
+      return [element("p", { class: "soft" }, caption), table.node];
+    }));
+  }
+}

@@ -1,0 +1,38 @@
+"""The fields of `spec` as a flat table, for comparing and tracking runs."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from metisfl.host.urls import redacted
+from metisfl.spec.federation import FederationSpec
+
+_SECRET = re.compile(r"(?i)(^|\.)env\.|\.parameters\..*(password|secret|credential|api.?key|token$)")
+
+
+def flat_fields(spec: FederationSpec) -> dict[str, str]:
+    """Values as text by their path, such as `learnerGroups.north.replicas`, with defaults."""
+    return dict(_leaves("", spec.model_dump(mode="json", by_alias=True, exclude_none=True)))
+
+
+def shown_value(path: str, value: str) -> str:
+    """A field's value for others to see. Hides environment variables, parameters whose names suggest a secret, and
+    credentials in URLs."""
+    return "…" if _SECRET.search(path) else redacted(value)
+
+
+def _leaves(path: str, value: Any) -> Iterator[tuple[str, str]]:
+    if isinstance(value, list) and all(isinstance(entry, dict) for entry in value):
+        names = [str(entry.get("name", "")) for entry in value]
+        if all(names) and len(set(names)) == len(names):
+            value = {entry["name"]: {key: each for key, each in entry.items() if key != "name"} for entry in value}
+        else:
+            value = dict(enumerate(value))
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield from _leaves(f"{path}.{key}" if path else key, each)
+    else:
+        yield path, value if isinstance(value, str) else json.dumps(value)

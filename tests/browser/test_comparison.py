@@ -1,0 +1,46 @@
+"""The page of `metisfl compare`, and pooled metrics and the best version in a report."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from metisfl.api import BestVersion, ConfusionMatrix, MetricValue
+from metisfl.cli.main import main
+from metisfl.display.formatting import duration, training_time
+from metisfl.local.results.report import write_report
+from tests.unit.local.results.test_comparison import MARKUP, write_run
+from tests.unit.local.samples import record
+
+
+@pytest.mark.parametrize("width", [1280, 400])
+def test_each_run_has_a_curve_over_rounds_time_and_traffic(browser, tmp_path, width):
+    runs = [write_run(tmp_path / "a", 3), write_run(tmp_path / MARKUP, 6, learner={"parameters": {"x": MARKUP}})]
+    assert CliRunner().invoke(main, ["compare", *map(str, runs), "-o", str(tmp_path / "page.html")]).exit_code == 0
+    browser.complaints()
+    browser.show(tmp_path / "page.html", width)
+    curves = "return [...document.querySelectorAll('figure')].map(each => each.querySelectorAll('path.curve').length)"
+    browser.until(lambda: browser.run(curves)[:3] == [2, 2, 2], "the curves")
+    assert browser.text("#settings").count(MARKUP) == 2
+    assert MARKUP in browser.text(".legend")
+    assert browser.run("return [document.images.length, document.documentElement.scrollWidth]")[0] == 0
+    assert browser.run("return document.documentElement.scrollWidth") <= width
+    assert browser.complaints() == []
+
+
+def test_a_report_has_the_terminals_time_the_best_version_and_the_confusion_matrix(browser, tmp_path):
+    made = record(4)
+    document = made.document.model_copy(
+        update={
+            "metrics": [*made.document.metrics, MetricValue(name="f1", value=0.8, version=4, examples=9, pooled=True)],
+            "best": BestVersion(version=2, metric="loss", source="Learners", value=0.25),
+            "confusion_matrices": [ConfusionMatrix(version=4, source="Learners", counts=[[5, 1], [0, 3]])],
+        }
+    )
+    write_report(made.model_copy(update={"document": document}), tmp_path / "report.html")
+    browser.show(tmp_path / "report.html")
+    assert browser.text("#elapsed") == duration(training_time(document, made.created_at))
+    figures = " ".join(browser.text("#figures").split())
+    assert "f1 0.8 version 4, pooled best loss 0.25 version 2" in figures
+    assert "mean over sites" in figures
+    assert browser.text("#confusion tbody").split() == ["0", "5", "1", "1", "0", "3"]
