@@ -371,8 +371,8 @@ class Machine:
 
     def _fail_round(self, reason: RunReason, message: str) -> None:
         """The round creates no version. Its source decides whether that ends the federation."""
-        self._training.abandon(message)
         if self._source.failed(message):
+            self._training.abandon(message)
             self.phase = Phase.BETWEEN
         else:
             self._fail(reason, message)
