@@ -19,6 +19,7 @@ nav:
       - Tutorial: tutorial.md
   - Use:
       - Learners: learners.md
+      - Tables and statistics: tables.md
       - Keras, JAX, scikit-learn and Flower: frameworks.md
       - Local training: training.md
       - PyTorch Lightning: lightning.md

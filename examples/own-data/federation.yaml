@@ -6,6 +6,20 @@ metadata:
 spec:
   learner:
     entrypoint: learner:HospitalLearner
+  table:
+    columns:
+      - {name: radius}
+      - {name: texture}
+      - {name: perimeter}
+      - {name: area}
+      - {name: smoothness}
+      - {name: compactness}
+      - {name: concavity}
+      - {name: concave_points}
+      - {name: symmetry}
+      - {name: fractal_dimension}
+      - {name: benign, type: Category, values: ["0", "1"]}
+    target: benign
   training:
     epochs: 2
     batchSize: 16

@@ -19,12 +19,22 @@ class ReportedError(Exception):
         return cause
 
 
+class ConfidentialError(Exception):
+    """Its message quotes the site's data, so the controller only gets `shared`, also where errors are shared."""
+
+    def __init__(self, message: str, *, shared: str = "") -> None:
+        super().__init__(message)
+        self.shared = shared
+
+
 def shareable_text(error: Exception, *, share_text: bool) -> str:
     """The text of an error for the controller. It may contain data, so without `share_text`, it is only the name of the
     exception's type."""
+    cause = error.origin if isinstance(error, ReportedError) else error
+    if isinstance(cause, ConfidentialError):
+        return cause.shared
     if share_text:
         return str(error)
-    cause = error.origin if isinstance(error, ReportedError) else error
     if isinstance(cause, FatalError) and cause.code not in (ExitCode.ENTRYPOINT, ExitCode.LEARNER_FAILED):
         return str(cause)  # of connections and hangs, in words of this package
     return f"{type(cause).__name__}; the message stays at the site unless METISFL_SHARE_ERRORS is set there"

@@ -14,7 +14,7 @@ from enum import StrEnum
 from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +22,12 @@ from numpy.typing import NDArray
 from metisfl.logs import ContextLogger
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.timeline import Timeline
+
+if TYPE_CHECKING:
+    from metisfl_learner.tables.table import Table
 
 Array = NDArray[Any]
 Weights = Mapping[str, Array]
@@ -80,6 +85,20 @@ class LearnerContext:
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
+    tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
+
+    def table(self, source: Any, *, held_out: float = 0.2, **options: Any) -> Table:
+        """Read the columns of `spec.table` by their names, and prepare them for a model (docs/tables.md).
+
+        `source`: the path of a CSV, Excel or Parquet file, or a pandas DataFrame.
+        `held_out`: the fraction of the rows that become `test`. They are random, and the same for the same file.
+        `options`: decimal, separator, encoding, sheet and missing, for files that are ambiguous. Parameters such as
+        `table.decimal` override them.
+
+        Raises ValueError with row and column if the table does not match the declaration.
+        """
+        chosen = FileOptions(**options).overridden_by(self.parameters)
+        return self.tables.read(source, held_out, chosen, self.logger.info, self.warn)
 
     def warn(self, reason: str, message: str, *, private: str = "") -> None:
         """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.

@@ -27,6 +27,8 @@ class Terms:
     evaluator: bool
     transport: Transport
     secure_aggregation: pb.SecureAggregation | None
+    table: str = ""
+    """`spec.table` as JSON."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:
@@ -48,6 +50,7 @@ class Terms:
             partition=PartitionPlace(response.partition.index, response.partition.count),
             evaluator=response.evaluator,
             transport=transport,
+            table=response.table,
             secure_aggregation=response.secure_aggregation if response.HasField("secure_aggregation") else None,
         )
 

@@ -107,6 +107,73 @@ spec:
                 required:
                 - entrypoint
                 type: object
+              table:
+                description: 'The table that each learner reads with context.table(). Columns are found by name, and others
+                  are ignored. For example: {columns: [{name: age}, {name: stage, type: Category, values: [I, II]}], target:
+                  stage}'
+                properties:
+                  columns:
+                    description: The columns, in the order of the model's inputs. `metisfl table schema FILE` drafts them.
+                    items:
+                      description: A column that every learner's table has.
+                      properties:
+                        name:
+                          description: Its heading in the files. Case and surrounding spaces do not matter.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                        type:
+                          enum:
+                          - Number
+                          - Category
+                          type: string
+                          description: 'Number: becomes one input of the model. Category: becomes one input for each of its
+                            values. Default: Number.'
+                        min:
+                          maxLength: 24
+                          pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                          type: string
+                          description: 'Number: a table with a smaller value is refused. Bounds reveal wrong units, and codes
+                            such as -999.'
+                        max:
+                          maxLength: 24
+                          pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                          type: string
+                          description: 'Number: a table with a larger value is refused.'
+                        values:
+                          items:
+                            maxLength: 100
+                            minLength: 1
+                            type: string
+                          maxItems: 200
+                          minItems: 1
+                          type: array
+                          description: 'Category: all possible values. A table with another value is refused. They are declared,
+                            because values that are collected from the tables could identify people.'
+                      required:
+                      - name
+                      type: object
+                    maxItems: 500
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  target:
+                    maxLength: 100
+                    minLength: 1
+                    type: string
+                    description: Name of the column to predict. It is not an input, and is not scaled.
+                  scaling:
+                    enum:
+                    - Range
+                    - None
+                    type: string
+                    default: None
+                    description: 'How numbers are scaled. Range: from min and max to -1 and 1. None: not at all.'
+                required:
+                - columns
+                type: object
               initialModel:
                 description: 'Where the initial model, version 0, comes from. For example: {from: File, file: /models/base.safetensors}'
                 properties:

@@ -112,6 +112,82 @@ spec:
                   message: entrypoint is fixed when the federation is created; to change it, create another federation
                 - rule: has(self.partitions) == has(oldSelf.partitions) && (!has(self.partitions) || self.partitions == oldSelf.partitions)
                   message: partitions is fixed when the federation is created; to change it, create another federation
+              table:
+                description: 'The table that each learner reads with context.table(). Columns are found by name, and others
+                  are ignored. For example: {columns: [{name: age}, {name: stage, type: Category, values: [I, II]}], target:
+                  stage}'
+                properties:
+                  columns:
+                    description: The columns, in the order of the model's inputs. `metisfl table schema FILE` drafts them.
+                    items:
+                      description: A column that every learner's table has.
+                      properties:
+                        name:
+                          description: Its heading in the files. Case and surrounding spaces do not matter.
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                        type:
+                          enum:
+                          - Number
+                          - Category
+                          type: string
+                          description: 'Number: becomes one input of the model. Category: becomes one input for each of its
+                            values. Default: Number.'
+                        min:
+                          maxLength: 24
+                          pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                          type: string
+                          description: 'Number: a table with a smaller value is refused. Bounds reveal wrong units, and codes
+                            such as -999.'
+                        max:
+                          maxLength: 24
+                          pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                          type: string
+                          description: 'Number: a table with a larger value is refused.'
+                        values:
+                          items:
+                            maxLength: 100
+                            minLength: 1
+                            type: string
+                          maxItems: 200
+                          minItems: 1
+                          type: array
+                          description: 'Category: all possible values. A table with another value is refused. They are declared,
+                            because values that are collected from the tables could identify people.'
+                      required:
+                      - name
+                      type: object
+                    maxItems: 500
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  target:
+                    maxLength: 100
+                    minLength: 1
+                    type: string
+                    description: Name of the column to predict. It is not an input, and is not scaled.
+                  scaling:
+                    enum:
+                    - Range
+                    - None
+                    type: string
+                    default: None
+                    description: 'How numbers are scaled. Range: from min and max to -1 and 1. None: not at all.'
+                required:
+                - columns
+                type: object
+                x-kubernetes-validations:
+                - rule: 'self.columns.all(c, !has(c.type) || c.type == ''Number'' ? !has(c.values) : has(c.values) && !has(c.min)
+                    && !has(c.max))'
+                  message: a column of type Category needs values and has no min or max; one of type Number has no values
+                - rule: '!has(self.target) || self.columns.exists(c, c.name == self.target)'
+                  message: target must be the name of one of the columns
+                - rule: self.scaling != 'Range' || self.columns.all(c, has(c.values) || (has(self.target) && c.name == self.target)
+                    || (has(c.min) && has(c.max)))
+                  message: scaling Range requires min and max for every column of type Number, except the target
               initialModel:
                 description: 'Where the initial model, version 0, comes from. For example: {from: File, file: /models/base.safetensors}'
                 properties:
@@ -1954,6 +2030,8 @@ spec:
             - rule: has(self.initialModel) == has(oldSelf.initialModel) && (!has(self.initialModel) || self.initialModel ==
                 oldSelf.initialModel)
               message: initialModel is fixed when the federation is created; to change it, create another federation
+            - rule: has(self.table) == has(oldSelf.table) && (!has(self.table) || self.table == oldSelf.table)
+              message: table is fixed when the federation is created; to change it, create another federation
             - rule: has(self.aggregation) == has(oldSelf.aggregation) && (!has(self.aggregation) || self.aggregation == oldSelf.aggregation)
               message: aggregation is fixed when the federation is created; to change it, create another federation
             - rule: has(self.transport) == has(oldSelf.transport) && (!has(self.transport) || self.transport == oldSelf.transport)

@@ -15,7 +15,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import secure_aggregation_of
+from metisfl.federation.terms import secure_aggregation_of, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.input_names import InputNames
@@ -78,6 +78,7 @@ class Servicer:
             earlier_uids=self._conductor.committed.store.earlier_uids,
             evaluator=learner.evaluator,
             capabilities=announced(),
+            table=table_of(self._conductor.federation.spec),
             secure_aggregation=secure_aggregation_of(self._conductor.federation.spec),
         )
         self._conductor.transport.tell(terms)

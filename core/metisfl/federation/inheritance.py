@@ -46,6 +46,7 @@ FIELDS: Mapping[Decision, tuple[str, ...]] = {
         _QUORUM,
         _DEADLINE,
         "aggregation.deterministic",
+        "table",
         # It determines a capability that learners need to join.
         "training.proximalMu",
     ),

@@ -6,7 +6,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.training import TrainingSpec
-from metisfl.wire.capabilities import CONTROL_VARIATES, PROXIMAL_TERM, SECURE_AGGREGATION, Need
+from metisfl.wire.capabilities import CONTROL_VARIATES, PROXIMAL_TERM, SECURE_AGGREGATION, TABLES, Need
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
@@ -54,6 +54,11 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
     )
 
 
+def table_of(spec: FederationSpec) -> str:
+    """`spec.table` as JSON; empty if it is not set."""
+    return "" if spec.table is None else spec.table.model_dump_json(by_alias=True, exclude_none=True)
+
+
 def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
     """Capabilities that learners must have. Learners without them are refused when they join."""
     needs = []
@@ -64,4 +69,6 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
     if spec.secure_aggregation is not None:
         reason = "privacy.secureAggregation is set"
         needs.append(Need(SECURE_AGGREGATION, reason, "create the federation without it"))
+    if spec.table is not None:
+        needs.append(Need(TABLES, "spec.table is set", "create the federation without it"))
     return tuple(needs)

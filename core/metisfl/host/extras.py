@@ -7,6 +7,8 @@ from importlib.util import find_spec
 LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 """Modules that a controller and learners on this machine need."""
 
+TABLES = ("pandas", "pyarrow", "openpyxl")
+
 
 def lacking(extra: str, *modules: str) -> str | None:
     """`requires …, which is not installed; run …` if a module of an extra is missing."""

@@ -25,6 +25,7 @@ from metisfl.spec.privacy import PrivacySpec, SecureAggregationSpec
 from metisfl.spec.protocol import ProtocolSpec
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
+from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import TerminationSpec
 from metisfl.spec.training import EvaluationSpec, TrainingSpec
 from metisfl.spec.transport import TransportSpec
@@ -44,6 +45,7 @@ class FederationSpec(SpecModel):
     """The desired state of a federation: what learners train, how rounds run, and when training ends."""
 
     learner: LearnerSpec
+    table: TableSpec | None = None
     initial_model: InitialModelSpec = InitialModelSpec()
     training: TrainingSpec = TrainingSpec()
     evaluation: EvaluationSpec = EvaluationSpec()

@@ -68,7 +68,13 @@ IDENTITY_KEYS = Capability(
     since="0.2.0",
     meaning="pass on what learners sign with their identity keys",
 )
-KNOWN = (PROXIMAL_TERM, CONTROL_VARIATES, PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS)
+TABLES = Capability(
+    pb.CAPABILITY_TABLES,
+    name="Tables",
+    since="0.2.0",
+    meaning="read tables by the names of their columns",
+)
+KNOWN = (PROXIMAL_TERM, CONTROL_VARIATES, PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS, TABLES)
 
 
 @dataclass(frozen=True)

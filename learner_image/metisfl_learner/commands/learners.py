@@ -14,12 +14,14 @@ import click
 
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.terms import table_of
 from metisfl.host.search_path import put_standard_library_first
 from metisfl.local.definition import Definition, DefinitionError
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, SpecError, parse_federation
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.learner import LearnerContext, PartitionPlace
+from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.user_code.loading import IMPORTING
 
 _PACKAGE = str(Path(__file__).parent.parent)
@@ -35,6 +37,8 @@ class LocalLearner:
     partition: PartitionPlace
     evaluator: bool
     external: bool
+    table: str = ""
+    """`spec.table` as JSON."""
 
     def context(self, parameters: Mapping[str, str] | None = None) -> LearnerContext:
         """`parameters`: override those of the federation."""
@@ -46,6 +50,7 @@ class LocalLearner:
             state_dir=None,
             logger=logs.logger("metisfl_learner", learner=self.name),
             evaluator=self.evaluator,
+            tables=TableAccess(self.table),
         )
 
 
@@ -65,6 +70,7 @@ def learners_of(federation: Federation) -> list[LocalLearner]:
                     partition=PartitionPlace(share, 1 if group.evaluates_only else plan.count),
                     evaluator=group.evaluates_only,
                     external=group.external,
+                    table=table_of(spec),
                 )
             )
     return found

@@ -24,6 +24,7 @@ from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
 from metisfl_learner.session.loop import Session
+from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks.execution import PreparedLearner, prepare
 from metisfl_learner.terms import Terms
 from metisfl_learner.timeline import Timeline
@@ -134,6 +135,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
         federation_uid=terms.federation_uid,
         timeline=Timeline(terms.earlier_uids),
+        tables=TableAccess(terms.table),
     )
     return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 

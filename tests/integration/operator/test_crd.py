@@ -67,7 +67,12 @@ def aggregated(aggregator: dict[str, Any] | None = None, name: str = "sample", *
     return {**MINIMAL, "metadata": {"name": name}, "spec": {**MINIMAL["spec"], "learnerGroups": groups, **spec}}
 
 
+def table(*columns: dict[str, Any], **fields: Any) -> dict[str, Any]:
+    return changed("spec.table", {"columns": [{"name": "age", "min": "0", "max": "120"}, *columns], **fields})
+
+
 VALID = {
+    "a table": table({"name": "y"}, {"name": "s", "type": "Category", "values": ["I"]}, target="y", scaling="Range"),
     "minimal": MINIMAL,
     "aggregators": aggregated(group={"replicas": 100}),
     "aggregators on three levels": aggregated({"learners": 500, "levels": [4, 3]}),
@@ -299,6 +304,7 @@ VALID = {
 
 # Judged by the schema alone, so by every API server that serves apiextensions.k8s.io/v1.
 INVALID = {
+    "a table with a column twice": table({"name": "age"}),
     "an aggregator of nobody": aggregated({"learners": 0}),
     "a group of nothing": changed("spec.parent", {"federation": "whole"}),
     "a sum of two": masked(secure={"minContributors": 2}),
@@ -350,6 +356,10 @@ INVALID = {
 
 # Rules across fields, which API servers judge from 1.25 on.
 INVALID_BY_RULE = {
+    "a table with a category without values": table({"name": "stage", "type": "Category"}),
+    "a table with a number with values": table({"name": "stage", "values": ["I"]}),
+    "a table without its target": table(target="relapse"),
+    "a table scaled by missing bounds": table({"name": "weight", "min": "0"}, scaling="Range"),
     "masks per group, two in all": masked_per_group(1, {"replicas": 2}, {"replicas": 2}),
     "masks per group, counting an evaluator": masked_per_group(2, {"replicas": 4}, {"role": "Evaluator"}),
     "an aggregator for evaluators": aggregated(

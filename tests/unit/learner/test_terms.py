@@ -22,6 +22,7 @@ OTHER = {
     "updates": True,
     "control": True,
     "evaluator": True,
+    "table": "{}",
     "secure_aggregation": pb.SecureAggregation(),
 }
 

@@ -14,6 +14,7 @@ from metisfl.wire.capabilities import (
     PARTIAL_MODELS,
     PROXIMAL_TERM,
     SECURE_AGGREGATION,
+    TABLES,
     Capability,
     Need,
     announced,
@@ -36,7 +37,7 @@ def test_the_table_covers_what_messages_and_classes_can_name() -> None:
 
 def test_a_side_announces_what_its_release_has_and_what_its_class_says() -> None:
     known = [*KNOWN, TIME_TRAVEL]
-    of_release = [PARTIAL_MODELS.number, SECURE_AGGREGATION.number, IDENTITY_KEYS.number, 1000]
+    of_release = [PARTIAL_MODELS.number, SECURE_AGGREGATION.number, IDENTITY_KEYS.number, TABLES.number, 1000]
     assert announced(known=known) == of_release
     assert announced([OfClass.CONTROL_VARIATES], known) == [CONTROL_VARIATES.number, *of_release]
 

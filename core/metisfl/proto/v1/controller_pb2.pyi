@@ -39,6 +39,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.secure_aggregation."""
     CAPABILITY_IDENTITY_KEYS: _Capability.ValueType  # 5
     """MaskingKeys.identity."""
+    CAPABILITY_TABLES: _Capability.ValueType  # 8
+    """JoinResponse.table."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
@@ -56,6 +58,8 @@ CAPABILITY_SECURE_AGGREGATION: Capability.ValueType  # 4
 """JoinResponse.secure_aggregation."""
 CAPABILITY_IDENTITY_KEYS: Capability.ValueType  # 5
 """MaskingKeys.identity."""
+CAPABILITY_TABLES: Capability.ValueType  # 8
+"""JoinResponse.table."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -338,6 +342,7 @@ class JoinResponse(_message.Message):
     SECURE_AGGREGATION_FIELD_NUMBER: _builtins.int
     EARLIER_UIDS_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
+    TABLE_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
     federation: _builtins.str
@@ -359,6 +364,8 @@ class JoinResponse(_message.Message):
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
     "aggregation.clipNorm" to values (metisfl.federation.inheritance).
     """
+    table: _builtins.str
+    """spec.table as JSON; empty if it is not set."""
     @_builtins.property
     def lease(self) -> Global___Lease: ...
     @_builtins.property
@@ -399,10 +406,11 @@ class JoinResponse(_message.Message):
         secure_aggregation: Global___SecureAggregation | None = ...,
         earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
         group_settings: _builtins.str = ...,
+        table: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,149 @@
+"""`spec.table`: the columns of the learners' tables, and how they become a model's inputs."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from decimal import Decimal
+from enum import StrEnum
+from typing import Annotated, Self
+
+from pydantic import Field, StringConstraints, model_validator
+
+from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.fields import SignedDecimalString, SpecModel
+
+MAX_COLUMNS = 500
+MAX_VALUES = 200
+MAX_VALUES_IN_ALL = 5000
+MAX_TEXT = 100
+"""With these limits, the declaration and a learner's counts each fit into one message."""
+
+Text = Annotated[str, StringConstraints(min_length=1, max_length=MAX_TEXT)]
+
+_INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u200e\u200f\u00ad"))
+
+
+def comparable(name: str) -> str:
+    """The form in which names are compared: without case, invisible characters and additional spaces, and with
+    spaces for underscores."""
+    return " ".join(unicodedata.normalize("NFKC", name).translate(_INVISIBLE).casefold().replace("_", " ").split())
+
+
+class ColumnType(StrEnum):
+    NUMBER = "Number"
+    CATEGORY = "Category"
+
+
+class Scaling(StrEnum):
+    RANGE = "Range"
+    NONE = "None"
+
+
+class ColumnSpec(SpecModel):
+    """A column that every learner's table has."""
+
+    name: Text
+    """Its heading in the files. Case and surrounding spaces do not matter."""
+
+    type: ColumnType = ColumnType.NUMBER
+    """Number: becomes one input of the model. Category: becomes one input for each of its values."""
+
+    min: SignedDecimalString | None = None
+    """Number: a table with a smaller value is refused. Bounds reveal wrong units, and codes such as -999."""
+
+    max: SignedDecimalString | None = None
+    """Number: a table with a larger value is refused."""
+
+    values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES)] | None = None
+    """Category: all possible values. A table with another value is refused. They are declared, because values that
+    are collected from the tables could identify people."""
+
+    @property
+    def is_number(self) -> bool:
+        return self.type is ColumnType.NUMBER
+
+    @model_validator(mode="after")
+    def _is_consistent(self) -> Self:
+        if self.min is not None and self.max is not None and Decimal(self.min) >= Decimal(self.max):
+            raise ValueError(f"column '{self.name}': min must be less than max")
+        if twice := _repeated([value.strip() for value in self.values or ()]):
+            raise ValueError(f"column '{self.name}' has the value '{twice[0]}' twice")
+        return self
+
+
+class TableSpec(SpecModel):
+    """The table that each learner reads with context.table(). Columns are found by name, and others are ignored."""
+
+    columns: Annotated[
+        list[ColumnSpec],
+        Field(
+            min_length=1,
+            max_length=MAX_COLUMNS,
+            json_schema_extra={"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"]},
+        ),
+    ]
+    """The columns, in the order of the model's inputs. `metisfl table schema FILE` drafts them."""
+
+    target: Text | None = None
+    """Name of the column to predict. It is not an input, and is not scaled."""
+
+    scaling: Scaling = Scaling.NONE
+    """How numbers are scaled. Range: from min and max to -1 and 1. None: not at all."""
+
+    @property
+    def inputs(self) -> list[ColumnSpec]:
+        """All columns except the target."""
+        return [column for column in self.columns if column.name != self.target]
+
+    @property
+    def target_column(self) -> ColumnSpec | None:
+        return next((column for column in self.columns if column.name == self.target), None)
+
+    @model_validator(mode="after")
+    def _is_consistent(self) -> Self:
+        # As CEL rules, these would exceed the API server's cost limit. The operator reports them instead.
+        if twice := _repeated([comparable(column.name) for column in self.columns]):
+            raise ValueError(f"two columns are named '{twice[0]}'; case and surrounding spaces do not matter")
+        if (count := sum(len(column.values or ()) for column in self.columns)) > MAX_VALUES_IN_ALL:
+            raise ValueError(f"the columns have {count} values in all, and at most {MAX_VALUES_IN_ALL} are allowed")
+        return self
+
+
+def _repeated(names: list[str]) -> list[str]:
+    return [name for name, count in Counter(names).items() if count > 1]
+
+
+def _fields_fit_type(column: Json) -> bool:
+    if column["type"] == ColumnType.NUMBER:
+        return "values" not in column
+    return "values" in column and "min" not in column and "max" not in column
+
+
+def _has_bounds(table: Json) -> bool:
+    numbers = (c for c in table["columns"] if c["type"] == ColumnType.NUMBER and c["name"] != table.get("target"))
+    return all("min" in column and "max" in column for column in numbers)
+
+
+CONSTRAINTS: tuple[Constraint, ...] = (
+    Constraint(
+        path=("spec", "table"),
+        message="a column of type Category needs values and has no min or max; one of type Number has no values",
+        holds=lambda table: all(map(_fields_fit_type, table["columns"])),
+        cel="self.columns.all(c, !has(c.type) || c.type == 'Number' ? !has(c.values) : "
+        "has(c.values) && !has(c.min) && !has(c.max))",
+    ),
+    Constraint(
+        path=("spec", "table"),
+        message="target must be the name of one of the columns",
+        holds=lambda table: "target" not in table or any(c["name"] == table["target"] for c in table["columns"]),
+        cel="!has(self.target) || self.columns.exists(c, c.name == self.target)",
+    ),
+    Constraint(
+        path=("spec", "table"),
+        message="scaling Range requires min and max for every column of type Number, except the target",
+        holds=lambda table: table["scaling"] != Scaling.RANGE or _has_bounds(table),
+        cel="self.scaling != 'Range' || self.columns.all(c, has(c.values) || "
+        "(has(self.target) && c.name == self.target) || (has(c.min) && has(c.max)))",
+    ),
+)

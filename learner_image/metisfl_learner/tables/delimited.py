@@ -1,0 +1,117 @@
+"""Reads CSV and similar text files as cells of text. No library's guess of a type or a missing value is used."""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.csv
+
+from metisfl_learner.tables.cells import HEAD_ROWS, Cells, Sheet, find_headings
+from metisfl_learner.tables.errors import TableError, shown
+from metisfl_learner.tables.options import PREFIX, FileOptions
+
+_SEPARATORS = ",;\t|"
+_HEAD_BYTES = 1 << 20
+_BLOCK_BYTES = 16 << 20
+_MARKS = (
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+    (codecs.BOM_UTF8, "utf-8-sig"),
+)
+
+
+def read_delimited(content: bytes, names: Sequence[str], options: FileOptions, note: Callable[[str], None]) -> Sheet:
+    """The separator is the one with which a row has the most `names`. Raises TableError."""
+    content = _as_utf8(content, options.encoding, note).removesuffix(b"\x1a")  # DOS ends files with this byte.
+    heads = {each: _head(content, each) for each in options.separator or _SEPARATORS}
+    found = {each: find_headings(head, names) for each, head in heads.items()}
+    separator = max(found, key=lambda each: found[each][1])
+    at, score = found[separator]
+    if not score:
+        raise TableError("it is empty")
+    headings = heads[separator][at]
+    columns = _regular_columns(content, separator, at + 1, len(headings))
+    if columns is None:
+        columns = _irregular_columns(content, separator, at + 1, headings)
+    rows = np.arange(len(columns[0].texts)) + at + 2
+    return Sheet(headings, columns, rows, "." if separator == "," else None)
+
+
+def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) -> bytes:
+    if encoding is None:
+        encoding = next((name for mark, name in _MARKS if content.startswith(mark)), None)
+    if encoding is None and 0 in content[:2]:
+        encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
+    if encoding is None:
+        if content.isascii():
+            return content
+        with suppress(UnicodeDecodeError):
+            content.decode()
+            return content
+        note(f"it is not UTF-8, and is read as Windows-1252; parameter {PREFIX}encoding names another encoding")
+    try:
+        return content.decode(encoding or "cp1252").removeprefix("\ufeff").encode()
+    except UnicodeError as error:
+        message = f"it is not text in {encoding or 'UTF-8 or Windows-1252'} ({error}); set parameter {PREFIX}encoding"
+        raise TableError(message) from None
+
+
+def _records(content: bytes, separator: str, *, strict: bool) -> Iterator[list[str]]:
+    lines = io.TextIOWrapper(io.BytesIO(content), "utf-8", errors="replace", newline="")
+    return csv.reader(lines, delimiter=separator, skipinitialspace=True, strict=strict)
+
+
+def _head(content: bytes, separator: str) -> list[list[str]]:
+    head: list[list[str]] = []
+    with suppress(csv.Error):  # It is reported when the whole file is read.
+        head.extend(islice(_records(content[:_HEAD_BYTES], separator, strict=False), HEAD_ROWS))
+    return head
+
+
+def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -> list[Cells] | None:
+    """The fast way, for files in which each line is a row of `width` cells. None for other files."""
+    names = list(map(str, range(width)))
+    has_quotes = b'"' in content
+    if has_quotes and (f'{separator} "'.encode() in content or content.count(b'"') % 2):
+        return None
+    try:
+        table = pyarrow.csv.read_csv(
+            pa.BufferReader(content),
+            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skipped, block_size=_BLOCK_BYTES, use_threads=False),
+            pyarrow.csv.ParseOptions(delimiter=separator, ignore_empty_lines=False),
+            pyarrow.csv.ConvertOptions(column_types=dict.fromkeys(names, pa.string())),
+        )
+    except pa.ArrowInvalid:
+        return None
+    # Arrow accepts a quote that is not closed properly, and takes the following rows for a part of the cell.
+    if has_quotes and skipped + table.num_rows != content.count(b"\n") + (not content.endswith(b"\n")):
+        return None
+    return [Cells(column) for column in table.columns]
+
+
+def _irregular_columns(content: bytes, separator: str, skipped: int, headings: Sequence[str]) -> list[Cells]:
+    """Empty cells at the end of a row are ignored. Any other difference in length may have shifted the values."""
+    width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
+    rows: list[list[str]] = []
+    try:
+        for row in _records(content, separator, strict=True):
+            if len(rows) < skipped or not any(map(str.strip, row)):
+                row = []
+            elif len(row) < width or any(map(str.strip, row[width:])):
+                raise TableError(
+                    f"row {len(rows) + 1} has {len(row)} cells, and there are {width} headings; it begins with "
+                    f"{shown(separator.join(row))}. Remove notes from the file, and quote cells with {separator!r}"
+                )
+            rows.append((row + [""] * len(headings))[: len(headings)])
+    except csv.Error as error:
+        raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
+    return [Cells(pa.array([row[index] for row in rows[skipped:]], pa.string())) for index in range(len(headings))]

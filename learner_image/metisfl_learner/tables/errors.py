@@ -1,0 +1,30 @@
+"""The errors of tables."""
+
+from __future__ import annotations
+
+from metisfl_learner.exits import ConfidentialError
+
+_SHOWN_CHARACTERS = 60
+
+
+class TableError(ConfidentialError, ValueError):
+    """A table cannot be read, or does not match `spec.table`. The controller only hears the name of the column."""
+
+    def __init__(self, message: str, column: str | None = None) -> None:
+        subject = "the table" if column is None else f"column '{column}' of the table"
+        super().__init__(message, shared=f"{subject} cannot be used; the learner's log says why")
+        self.column = column
+
+
+class CellError(Exception):
+    """The cell at `index` of a column cannot be converted, and `count` cells in all."""
+
+    def __init__(self, index: int, problem: str, count: int = 1) -> None:
+        super().__init__(problem)
+        self.index = index
+        self.count = count
+
+
+def shown(text: object) -> str:
+    """Quoted, so that stray spaces are visible."""
+    return repr(str(text)[:_SHOWN_CHARACTERS])
