@@ -37,6 +37,7 @@ nav:
       - Warnings: warnings.md
       - Operations: operations.md
       - Sites: sites.md
+      - Site policy and ledger: site-policy.md
       - Security: security.md
       - Privacy: privacy.md
       - Model delivery: output.md

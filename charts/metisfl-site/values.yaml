@@ -50,6 +50,12 @@ shareMetrics: true
 # Whether to send the sums behind pooled metrics, such as the number of examples in each class.
 shareSums: true
 
+# The site's policy: the `spec` of a [SitePolicy](../../docs/site-policy.md), such as `{minBatchSize: 16}`.
+policy: {}
+
+# Seed random generators from the round, so that training is reproducible, also for the federation's controller.
+fixedSeeds: false
+
 persistence:
   # Size of each learner's volume. It stores, among other things, the learner's certificate, so that it does not have to
   # enrol again.

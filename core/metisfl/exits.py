@@ -68,3 +68,6 @@ class LearnerExit(ExitStatus):
 
     UNRESPONSIVE = 7, "its code hangs", "LearnerUnresponsive", True
     """The learner's code continued with a cancelled task for too long."""
+
+    POLICY = 8, "its site's policy refuses the federation", "RefusedByPolicy"
+    """The federation asks for something that the site's policy does not allow."""

@@ -201,6 +201,20 @@ class LearnerVariable(Variable):
         "none",
     )
     PEERS = "METISFL_PEERS", "file with the public identity keys of all learners, one per line", "none"
+    POLICY = "METISFL_POLICY", "file with the [site's policy](site-policy.md)", "none: the federation's terms apply"
+    LEDGER = (
+        "METISFL_LEDGER",
+        "`false`: keep no [ledger](site-policy.md#the-ledger) in the state directory, unless there is a policy. "
+        "`metisfl run` sets this",
+        "`true`",
+    )
+    FIXED_SEEDS = (
+        "METISFL_FIXED_SEEDS",
+        "`true`: [seed global generators](privacy.md#random-numbers) from the round and the partition, so that "
+        "training is reproducible, also for the controller. `metisfl run` sets this, and the operator does with "
+        "`aggregation.deterministic`",
+        "`false`",
+    )
     TERMINATION_LOG = "METISFL_TERMINATION_LOG", "file that the learner writes the reason for a fatal error to"
     CONNECT_DEADLINE_SECONDS = (
         "METISFL_CONNECT_DEADLINE_SECONDS",

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.differential_privacy.randomness import PrivateRng
 from metisfl.logs import ContextLogger
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
@@ -82,6 +83,10 @@ class LearnerContext:
 
     federation_uid: str = ""
     """Distinguishes this federation from others with the same name."""
+
+    fixed_seeds: bool = field(default=False, kw_only=True)
+    """Whether adapters seed the global generators from the round and the partition, which the controller knows, so that
+    training is reproducible. Otherwise, the operating system seeds them."""
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
@@ -200,6 +205,11 @@ class TrainingTask:
     floating-point tensor, in its shape, float32 or float64. Only set for learners with Capability.CONTROL_VARIATES."""
 
     progress: Progress = field(default_factory=Progress)
+
+    @property
+    def private_rng(self) -> PrivateRng:
+        """Random numbers that nobody can reproduce. Noise that protects data must come from here."""
+        return PrivateRng()
 
     @property
     def cancelled(self) -> bool:

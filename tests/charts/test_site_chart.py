@@ -17,6 +17,7 @@ from helm_python.chart import lint
 from helm_python.errors import HelmError
 
 from metisfl.cli.join import join
+from metisfl.sites.policy import PolicySpec, read_policy
 
 CONTENT: dict[str, Any] = {"bundle": {"content": "kind: SiteBundle\n"}}
 CUSTOM: dict[str, Any] = {
@@ -26,6 +27,8 @@ CUSTOM: dict[str, Any] = {
     "entrypoint": "my_learner:MyLearner",
     "parameters": {"data": "/data/train set.parquet", "alpha": "0.5"},
     "sourceConfigMap": "code",
+    "policy": {"maxTrainings": 1_000_000, "parameters": {"hidden": ["32"]}, "secureAggregation": {}},
+    "fixedSeeds": True,
     "image": {"name": "registry.example/l:1", "pullPolicy": "Always", "pullSecrets": [{"name": "pull"}]},
     "proxy": {"https": "http://proxy:3128", "exceptions": "10.0.0.0/8"},
     "env": [{"name": "OMP_NUM_THREADS", "value": "2"}],
@@ -128,6 +131,17 @@ def test_join_understands_how_it_is_called(objects: Callable[..., Any], tmp_path
     result = CliRunner().invoke(join, [str(missing), *container["args"]])
     # Every option is known: what is wrong is the bundle.
     assert "bundle.yaml: cannot be read: No such file or directory" in result.output
+
+
+def test_the_policy_reaches_the_process(objects: Callable[..., Any], tmp_path: Path) -> None:
+    made = objects(CUSTOM)
+    (tmp_path / "policy.yaml").write_text(made["ConfigMap"]["data"]["policy.yaml"])
+    assert read_policy(tmp_path / "policy.yaml") == PolicySpec.model_validate(CUSTOM["policy"])
+    volumes = {v["name"]: v for v in made["StatefulSet"]["spec"]["template"]["spec"]["volumes"]}
+    assert volumes["metisfl-policy"]["configMap"]["name"] == made["ConfigMap"]["metadata"]["name"]
+    (mount,) = (each for each in container_of(made)["volumeMounts"] if each["name"] == "metisfl-policy")
+    assert f"--policy={mount['mountPath']}/policy.yaml" in container_of(made)["args"]
+    assert "ConfigMap" not in objects(CONTENT)
 
 
 def test_the_proxy_reaches_the_process(objects: Callable[..., Any]) -> None:

@@ -20,7 +20,9 @@ def tasks() -> list[TrainingTask]:
 
 
 def context(state_dir: Path | None = None) -> LearnerContext:
-    return LearnerContext("site-0", "test", {}, PartitionPlace(0, 1), state_dir, logs.logger("test"), False, "uid")
+    return LearnerContext(
+        "site-0", "test", {}, PartitionPlace(0, 1), state_dir, logs.logger("test"), False, "uid", fixed_seeds=True
+    )
 
 
 @dataclass(frozen=True)

@@ -85,6 +85,7 @@ async def learn(
     group: str = "site",
     capabilities: Collection[int] | None = None,
     identities: Identities | None = None,
+    policy: SitePolicy | None = None,
     **sharing: bool,
 ) -> None:
     """One learner until STOP. Its state is in `folder`/ORDINAL. `capabilities`: by default those of today."""
@@ -101,11 +102,13 @@ async def learn(
             state,
             log,
             terms.evaluator,
+            fixed_seeds=True,
             timeline=Timeline(terms.earlier_uids),
         )
         return prepare("test:Class", learner_class, context, terms.transport, terms.federation_uid)
 
-    async with ControllerClient(address) as client:
+    policy = policy or SitePolicy(identities)
+    async with ControllerClient(address, ledger=policy.ledger) as client:
         request = pb.JoinRequest(
             protocol_version=PROTOCOL_VERSION,
             group=group,
@@ -114,5 +117,5 @@ async def learn(
             compressions=supported_compressions(),
             capabilities=pb.Capability.values() if capabilities is None else capabilities,
         )
-        session = Session(client, request, make, Worker(), SECONDS, log, policy=SitePolicy(identities), **sharing)
+        session = Session(client, request, make, Worker(), SECONDS, log, policy=policy, **sharing)
         await asyncio.wait_for(session.run(), SECONDS)

@@ -15,8 +15,11 @@ spec:
       labels:
         {{- include "site.podLabels" . | nindent 8 }}
       annotations:
-        # Restarts the learners when the bundle changes.
+        # Restarts the learners when the bundle or the policy changes.
         metisfl.dev/bundle: {{ .Values.bundle.content | sha256sum | trunc 16 | quote }}
+        {{- with .Values.policy }}
+        metisfl.dev/policy: {{ toJson . | sha256sum | trunc 16 | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -50,6 +53,12 @@ spec:
             - --patience={{ .Values.patienceSeconds | int }}
             {{- if .Values.aggregator.enabled }}
             - --aggregate={{ .Values.aggregator.learners | int }}
+            {{- end }}
+            {{- if .Values.policy }}
+            - --policy=/etc/metisfl/policy/policy.yaml
+            {{- end }}
+            {{- if .Values.fixedSeeds }}
+            - --fixed-seeds
             {{- end }}
             {{- if .Values.shareErrors }}
             - --share-errors
@@ -121,6 +130,11 @@ spec:
               mountPath: /etc/metisfl/source
               readOnly: true
             {{- end }}
+            {{- if .Values.policy }}
+            - name: metisfl-policy
+              mountPath: /etc/metisfl/policy
+              readOnly: true
+            {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -134,6 +148,11 @@ spec:
         - name: metisfl-source
           configMap:
             name: {{ . }}
+        {{- end }}
+        {{- if .Values.policy }}
+        - name: metisfl-policy
+          configMap:
+            name: {{ include "site.name" . }}-policy
         {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}

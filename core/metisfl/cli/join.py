@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from metisfl.sites.bundle import Bundle
     from metisfl.sites.environment import Site
 
-_SITES = Path("metisfl-sites")
+SITES = Path("metisfl-sites")
+"""The folder with the default state directories."""
 
 
 @click.command(short_help="Join a federation from outside of its cluster.")
@@ -65,6 +66,19 @@ _SITES = Path("metisfl-sites")
 )
 @click.option("--listen", metavar="HOST:PORT", help="Address of this machine that these learners connect to.")
 @click.option(
+    "--policy",
+    metavar="FILE",
+    type=click.Path(path_type=Path),
+    help="Your site's policy: which classes, parameters, batch sizes and metrics the federation may ask for, and how "
+    "updates must be protected.",
+)
+@click.option(
+    "--fixed-seeds",
+    is_flag=True,
+    help="Seed the global random generators from the round and the partition, so that training is reproducible. The "
+    "controller can then reproduce these numbers, too.",
+)
+@click.option(
     "--share-errors",
     is_flag=True,
     help="If your learner fails, also send the exception's message to the controller. It may contain data. By default, "
@@ -105,6 +119,8 @@ def join(
     aggregate: int | None,
     others: int | None,
     listen: str | None,
+    policy: Path | None,
+    fixed_seeds: bool,
     share_errors: bool,
     no_report: bool,
     no_sums: bool,
@@ -126,11 +142,13 @@ def join(
       5  the controller refused the learner
       6  the controller cannot be reached
       7  the learner's code hangs
+      8  your policy does not allow what the federation asks for
 
     \b
     Examples:
       metisfl join bundle.yaml
       metisfl join bundle.yaml --entrypoint my_learner:MyLearner -p data=/data/train.parquet
+      metisfl join bundle.yaml --policy site.yaml
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
@@ -149,13 +167,15 @@ def join(
         raise click.UsageError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
     except OSError as error:
         raise click.UsageError(f"{file}: cannot be read: {error.strerror or error}") from error
+    if policy is not None:
+        _check_policy(policy)
     _warn_of_others(file, bundle)
     if warning := ignored_by_grpc(bundle.spec.endpoint, os.environ):
         click.echo(warning, err=True)
     site = Site(
         entrypoint=entrypoint or bundle.spec.entrypoint,
         parameters=parameters,
-        state_dir=(state_dir or _SITES / _folder(bundle, ordinal)).absolute(),
+        state_dir=(state_dir or SITES / _folder(bundle, ordinal)).absolute(),
         ordinal=ordinal,
         patience=patience,
         import_path=Path.cwd(),
@@ -164,6 +184,10 @@ def join(
         variables = environment(bundle, site, os.environ)
     except SiteError as error:
         raise click.ClickException(str(error)) from error
+    if policy is not None:
+        variables[LearnerVariable.POLICY] = str(policy.absolute())
+    if fixed_seeds:
+        variables[LearnerVariable.FIXED_SEEDS] = "true"
     if share_errors:
         variables[LearnerVariable.SHARE_ERRORS] = "true"
     if no_report:
@@ -178,6 +202,16 @@ def join(
         sys.exit(_aggregate(site, aggregate, others or 0, listen, variables))
     # The learner replaces this process, so signals, output and exit status are its own.
     os.execve(sys.executable, [sys.executable, "-P", "-m", "metisfl_learner"], variables)
+
+
+def _check_policy(file: Path) -> None:
+    from metisfl.sites.policy import read_policy
+    from metisfl.spec import SpecError
+
+    try:
+        read_policy(file)
+    except SpecError as error:
+        raise click.UsageError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
 
 
 def _check_aggregator(aggregate: int | None, others: int | None, listen: str | None) -> None:

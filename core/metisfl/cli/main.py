@@ -14,6 +14,7 @@ from metisfl.cli.compare import compare
 from metisfl.cli.crd import crd
 from metisfl.cli.install import install
 from metisfl.cli.join import join
+from metisfl.cli.ledger import ledger
 from metisfl.cli.model import model
 from metisfl.cli.pods import logs, resume, suspend
 from metisfl.cli.run import run
@@ -99,6 +100,7 @@ for _command in (
     resume,
     bundle,
     join,
+    ledger,
     crd,
 ):
     main.add_command(_command)

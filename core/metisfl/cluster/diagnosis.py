@@ -33,6 +33,7 @@ ADVICE: Mapping[str, str] = {
     "StateUnusable": "the message says what is wrong with the controller's volume",
     "EntrypointInvalid": "correct spec.learner.entrypoint, the learner image, or the ConfigMap of learner.sourceRef",
     "LearnerCodeFailed": "the learner's own code failed; read its log: metisfl logs NAME -n NS --learner LEARNER",
+    "RefusedByPolicy": "the message names the field of the site's policy: change the federation, or ask the site",
     "LearnerRefused": "the message gives the reason: a different model, an unsupported release, or a certificate",
     "ControllerUnreachable": "check the network between learners and controller, including NetworkPolicies",
     "LearnerUnresponsive": "the learner's own code hangs; its log shows where: "

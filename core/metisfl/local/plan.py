@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
@@ -51,6 +51,9 @@ class HostSettings:
 
     listen: str | None = None
     """Where the controller listens for learners, as host:port. By default, on a free port of this machine only."""
+
+    learner_settings: Mapping[str, str] = field(default_factory=dict)
+    """Variables that a site sets for its learners, in place of those for a local run."""
 
 
 def controller_launch(
@@ -100,6 +103,9 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
         **limits,
         LearnerVariable.ENTRYPOINT: entrypoint,
         LearnerVariable.SHARE_ERRORS: "true",
+        LearnerVariable.FIXED_SEEDS: "true",
+        LearnerVariable.LEDGER: "false",
+        **host.learner_settings,
         LearnerVariable.LOG_FORMAT: "text",
         "PYTHONPATH": python_path(host.import_paths, base.get("PYTHONPATH"), entrypoint),
     }

@@ -76,11 +76,12 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
             LearnerVariable.PARK_AFTER_STOP: "false",
         },
     )
+    seeds: dict[str, str] = {LearnerVariable.FIXED_SEEDS: variables.get(LearnerVariable.FIXED_SEEDS, "false")}
     return run_federation(
         federation,
         folder,
         uid,
-        HostSettings(variables, usable_processors(), [site.import_path], listen=site.listen),
+        HostSettings(variables, usable_processors(), [site.import_path], listen=site.listen, learner_settings=seeds),
         display,
         lambda record, path: None,
         Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS])),

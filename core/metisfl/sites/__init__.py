@@ -1,1 +1,1 @@
-"""What a learner outside of the cluster needs to join: its bundle, and the environment made from it."""
+"""What a learner outside of the cluster needs to join: its bundle, its environment, its policy and its ledger."""

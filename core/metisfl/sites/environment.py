@@ -26,6 +26,8 @@ _KEPT = (
     LearnerVariable.SHARE_SUMS,
     LearnerVariable.IDENTITY,
     LearnerVariable.PEERS,
+    LearnerVariable.POLICY,
+    LearnerVariable.FIXED_SEEDS,
     LearnerVariable.TERMINATION_LOG,
 )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+import secrets
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -19,9 +20,13 @@ EVALUATION_BATCH = 512
 def seed_generators(context: LearnerContext, task: TrainingTask) -> int:
     """Seed the global generators of Python and NumPy, which data sets often use, and return a seed for the framework's.
 
-    A task that is repeated gets the same seed. Each learner has its own, so that random changes of examples and dropout
-    differ between learners, and average out.
+    Seeds come from the operating system. With `context.fixed_seeds`, a task that is repeated gets the same seed. Each
+    learner still has its own, so that random changes of examples and dropout differ between learners, and average out.
     """
+    if not context.fixed_seeds:
+        random.seed()
+        np.random.seed()
+        return secrets.randbits(32)  # Keras accepts no more, and PyTorch's generator for the CPU uses no more
     seed = int(np.random.SeedSequence([task.seed, context.partition.index]).generate_state(1)[0])
     random.seed(seed)
     np.random.seed(seed)

@@ -22,14 +22,19 @@ from metisfl.federation.site_terms import SiteTerms
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Capability
+from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.run import certificates, join_request
 from metisfl_learner.process.settings import Settings
+from metisfl_learner.process.site import site_policy
+from metisfl_learner.terms import Terms
 
 _OLDER_CONTROLLER = (
     "the federation's controller is of an older release, which sends no settings for groups: quorumPercent, "
@@ -82,17 +87,22 @@ def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
 
 
 async def ask(settings: Settings) -> pb.JoinResponse:
-    """Join and leave. Raises FatalError if the controller refuses the aggregator or cannot be reached."""
+    """Join and leave. Raises FatalError if the controller or the site's policy refuses, or if the controller cannot
+    be reached."""
+    policy = site_policy(settings)
     request = join_request(settings, AGGREGATOR, list(Capability))
     retries = Retries(give_up_after=settings.connect_deadline_seconds)
-    async with ControllerClient(settings.controller, certificates(settings)) as client:
+    async with ControllerClient(settings.controller, certificates(settings), policy.ledger) as client:
         while True:
             try:
                 await client.certify()
                 if client.identity is not None:
                     request.ordinal = client.identity.ordinal
                 terms = await client.join(request)
-                await client.leave(terms.lease.id, "")
+                refusal = _refusal(policy, settings.entrypoint, terms)
+                await client.leave(terms.lease.id, "" if refusal is None else refusal.message[:MAX_ERROR_CHARACTERS])
+                if refusal is not None:
+                    raise refusal
                 return terms
             except grpc.aio.AioRpcError as error:
                 words = error.details() or ""
@@ -104,6 +114,17 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                     raise FatalError(ExitCode.UNREACHABLE, message) from error
                 print(f"not connected, next attempt in {delay:.1f} s: {words}", file=sys.stderr)
                 await asyncio.sleep(delay)
+
+
+def _refusal(policy: SitePolicy, entrypoint: str, response: pb.JoinResponse) -> PolicyError | None:
+    """The group's learners import `entrypoint` and get these parameters before the aggregator itself joins."""
+    try:
+        if policy.rules is not None:
+            policy.rules.check_entrypoint(entrypoint)
+            policy.rules.check_terms(Terms.of(response))
+    except PolicyError as error:
+        return error
+    return None
 
 
 if __name__ == "__main__":

@@ -51,6 +51,7 @@ class LocalLearner:
             logger=logs.logger("metisfl_learner", learner=self.name),
             evaluator=self.evaluator,
             tables=TableAccess(self.table),
+            fixed_seeds=True,
         )
 
 

@@ -20,6 +20,7 @@ from metisfl.wire import rpc
 from metisfl.wire.compression import Zstd
 from metisfl_learner.connection import transfers
 from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.tasks.execution import Result
 from metisfl_learner.updates.encoder import Content
 
@@ -36,12 +37,14 @@ class StreamClosedError(Exception):
 class TaskStream:
     """An open Tasks stream."""
 
-    def __init__(self, call: Any) -> None:
+    def __init__(self, call: Any, ledger: Ledger) -> None:
         self._call = call
+        self._ledger = ledger
         self._tasks: AsyncIterator[pb.Task] = aiter(call)
 
     async def send(self, message: pb.LearnerMessage) -> None:
         """Raises AioRpcError or asyncio.InvalidStateError if the stream is broken."""
+        await self._ledger.message(message)
         async with asyncio.timeout(WRITE_SECONDS):
             await self._call.write(message)
 
@@ -59,8 +62,12 @@ class TaskStream:
 class ControllerClient:
     """All calls of `metisfl.v1.Controller`. Errors are raised as grpc.aio.AioRpcError with the server's message."""
 
-    def __init__(self, address: str, certificates: CertificateStore | None = None) -> None:
-        """With certificates, the connection uses mutual TLS, and `certify` must be called before all other calls."""
+    def __init__(
+        self, address: str, certificates: CertificateStore | None = None, ledger: Ledger | None = None
+    ) -> None:
+        """With certificates, the connection uses mutual TLS, and `certify` must be called before all other calls.
+        `ledger`: gets the terms of each Join, and each message before it is sent."""
+        self._ledger = ledger or Ledger()
         self.address = address
         self._certificates = certificates
         # They use the channel that is current when a stream is opened.
@@ -155,10 +162,11 @@ class ControllerClient:
 
     async def join(self, request: pb.JoinRequest) -> pb.JoinResponse:
         response: pb.JoinResponse = await self._join(request, timeout=JOIN_SECONDS)
+        await self._ledger.joined(response)
         return response
 
     def tasks(self) -> TaskStream:
-        return TaskStream(self._tasks())
+        return TaskStream(self._tasks(), self._ledger)
 
     async def download(self, lease_id: str, into: transfers.Incoming) -> None:
         """Start or resume a download. Also raises TransferError."""
@@ -174,8 +182,10 @@ class ControllerClient:
         return await self._send(lease_id, result, result.content, packer)
 
     async def _send(self, lease_id: str, result: Result, content: Content, packer: Zstd | None) -> pb.Receipt:
+        await self._ledger.upload(result, content)
         first = transfers.header(lease_id, result, content)
         return await self._uploads.transfer(lambda call: transfers.send(call, first, content, packer))
 
     async def leave(self, lease_id: str, error: str = "") -> None:
+        await self._ledger.leaving(error)
         await self._leave(pb.LeaveRequest(lease_id=lease_id, error=error), timeout=LEAVE_SECONDS)

@@ -8,24 +8,37 @@ from dataclasses import replace
 from pathlib import Path
 
 from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import IDENTITY_KEYS, Need
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
+from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.protection import Clear, Protection
+from metisfl_learner.privacy.rules import Rules
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms
 
 
 class SitePolicy:
-    """Checks the terms of every Join, and chooses the protection for them."""
+    """Checks the terms of every Join and every task, and chooses the protection for them."""
 
-    def __init__(self, identities: Identities | None = None, state_dir: Path | None = None) -> None:
+    def __init__(
+        self,
+        identities: Identities | None = None,
+        state_dir: Path | None = None,
+        rules: Rules | None = None,
+        ledger: Ledger | None = None,
+    ) -> None:
         """`identities`: this learner's identity key and those of the others, if the site has them. Without
-        `state_dir`, earlier terms are remembered only until the process ends. Raises FatalError."""
+        `state_dir`, earlier terms are remembered only until the process ends. `rules`: of the site's policy file.
+        Raises FatalError."""
+        self.rules = rules
+        self.ledger = ledger or Ledger()
+        self._logged_settings = ""
         self._identities = identities
         self._file = None if state_dir is None else state_dir / FILE
         self._guarantees = Guarantees() if self._file is None else Guarantees.read(self._file)
@@ -40,6 +53,10 @@ class SitePolicy:
 
     def accept(self, terms: Terms, log: ContextLogger) -> None:
         """Raises FatalError if the learner must not take part on these terms."""
+        if self.rules is not None:
+            self.rules.check_terms(terms)
+        elif terms.parameters:
+            log.info("the federation sets the parameters %s", dict(sorted(terms.parameters.items())))
         if terms.evaluator:
             return  # Evaluators refuse every task that would send a model.
         if self._identities is not None and terms.secure_aggregation is None:
@@ -54,6 +71,39 @@ class SitePolicy:
             raise FatalError(ExitCode.REFUSED, f"{loss}. To accept the weaker protection, {consent}start it again")
         if offered != self._guarantees:
             self._record(offered, log)
+
+    def accept_learner(self, prepared: PreparedLearner) -> None:
+        """Raises PolicyError if this learner must not take part with its data."""
+        if self.rules is not None and not prepared.context.evaluator:
+            self.rules.check_examples(prepared.description.train_examples)
+
+    def begin_initialising(self) -> None:
+        """Raises PolicyError if the initial model must not be sent."""
+        if self.rules is not None:
+            self.rules.check_initial_model()
+
+    async def begin_training(self, task: pb.Task, log: ContextLogger) -> None:
+        """Count a training in the ledger. Raises FatalError if it is not allowed."""
+        settings = {name: value for name, value in fields_of(task.training).items() if name != "seed"}
+        if self.rules is not None:
+            self.rules.check_training(task.training, self.ledger.counts[TRAINING])
+        elif (text := ", ".join(f"{name} {value}" for name, value in settings.items())) != self._logged_settings:
+            self._logged_settings = text
+            log.info("the federation asks for training with %s", text)
+        await self.ledger.record(TRAINING, taskId=task.task_id, round=task.round, **settings)
+
+    async def begin_evaluation(self, task: pb.Task) -> None:
+        """Count an evaluation in the ledger. Raises FatalError if it is not allowed."""
+        if self.rules is not None:
+            self.rules.check_evaluation(self.ledger.counts[EVALUATING])
+        await self.ledger.record(EVALUATING, taskId=task.task_id, modelVersion=task.model_version)
+
+    def restrict(self, result: pb.Evaluation | pb.TrainingReport, warn: Warn) -> None:
+        """Remove what must not be sent. Raises PolicyError if a report's update must not be sent at all."""
+        if self.rules is not None:
+            if isinstance(result, pb.TrainingReport):
+                self.rules.check_examples(result.examples)
+            self.rules.drop_metrics(result, warn)
 
     def with_first_weights(self, prepared: PreparedLearner) -> PreparedLearner:
         """The learner with the initial weights of this process's first instance. A later instance may return trained
@@ -70,6 +120,8 @@ class SitePolicy:
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         required = copy(terms.secure_aggregation)
         required.min_contributors = self._guarantees.min_contributors
+        if self.rules is not None and (masking := self.rules.spec.secure_aggregation) is not None:
+            required.min_contributors = max(required.min_contributors, masking.min_contributors)
         return Masks(required, threads, warn, self._identities)
 
     def _offered(self, terms: Terms) -> Guarantees:

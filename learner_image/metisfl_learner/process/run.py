@@ -10,7 +10,6 @@ import grpc.aio
 
 from metisfl import __version__, logs
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS, PROTOCOL_VERSION
 from metisfl.wire.transport import supported_codecs, supported_compressions
@@ -19,9 +18,9 @@ from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import Retries
 from metisfl_learner.exits import ExitCode, FatalError, shareable_text
 from metisfl_learner.learner import Capability, Learner, LearnerContext
-from metisfl_learner.privacy.identity_files import read_identities
-from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.settings import Settings
+from metisfl_learner.process.site import check_entrypoint, site_policy
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tables.access import TableAccess
@@ -58,11 +57,13 @@ async def run(settings: Settings, worker: Worker) -> None:
 
 async def _run_learner(settings: Settings, worker: Worker) -> None:
     log = logs.logger(__name__, learner=settings.learner)
-    async with ControllerClient(settings.controller, certificates(settings)) as client:
+    policy = site_policy(settings)
+    async with ControllerClient(settings.controller, certificates(settings), policy.ledger) as client:
         try:
+            check_entrypoint(policy, settings.entrypoint)
             with log_when_slow(worker, f"importing {settings.entrypoint}", log):
                 learner_class = await worker.run(lambda: load_class(settings.entrypoint))
-        except EntrypointError as error:
+        except (EntrypointError, PolicyError) as error:
             message = shareable_text(error, share_text=settings.share_errors)
             await _report(client, join_request(settings, "unknown", list(Capability)), message)
             raise
@@ -76,7 +77,7 @@ async def _run_learner(settings: Settings, worker: Worker) -> None:
             share_errors=settings.share_errors,
             share_metrics=settings.share_metrics,
             share_sums=settings.share_sums,
-            policy=SitePolicy(_identities(settings), settings.state_dir),
+            policy=policy,
         )
         error_text = ""
         try:
@@ -104,13 +105,6 @@ def certificates(settings: Settings) -> CertificateStore | None:
     return CertificateStore(settings.tls_dir, settings.state_dir, settings.group, settings.ordinal, settings.instance)
 
 
-def _identities(settings: Settings) -> Identities | None:
-    """Raises FatalError."""
-    if settings.identity is None or settings.peers is None:
-        return None
-    return read_identities(settings.identity, settings.peers)
-
-
 def join_request(settings: Settings, framework: str, supports: Collection[Capability]) -> pb.JoinRequest:
     return pb.JoinRequest(
         protocol_version=PROTOCOL_VERSION,
@@ -134,6 +128,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         evaluator=terms.evaluator,
         logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
         federation_uid=terms.federation_uid,
+        fixed_seeds=settings.fixed_seeds,
         timeline=Timeline(terms.earlier_uids),
         tables=TableAccess(terms.table),
     )

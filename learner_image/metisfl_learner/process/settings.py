@@ -58,6 +58,15 @@ class Settings:
     peers: Path | None = None
     """Files with the learner's identity key, and with the public ones of all learners. Both or none."""
 
+    policy: Path | None = None
+    """File with the site's policy."""
+
+    ledger: bool = True
+    """Whether to record in the state directory what is sent. A learner with a policy always does."""
+
+    fixed_seeds: bool = False
+    """See `LearnerContext.fixed_seeds`."""
+
     termination_log: Path | None = None
     """File for the message of a fatal error."""
 
@@ -91,6 +100,9 @@ class Settings:
             share_sums=reader.flag(Variable.SHARE_SUMS, default=True),
             identity=reader.path(Variable.IDENTITY),
             peers=reader.path(Variable.PEERS),
+            policy=reader.path(Variable.POLICY),
+            ledger=reader.flag(Variable.LEDGER, default=True),
+            fixed_seeds=reader.flag(Variable.FIXED_SEEDS),
             termination_log=reader.path(Variable.TERMINATION_LOG),
             connect_deadline_seconds=reader.seconds(Variable.CONNECT_DEADLINE_SECONDS, CONNECT_DEADLINE_SECONDS),
             log_format=reader.log_format(Variable.LOG_FORMAT, "text"),
@@ -100,6 +112,8 @@ class Settings:
             reader.problems.append("METISFL_IDENTITY and METISFL_PEERS must be set together")
         if settings.tls_dir is not None and settings.state_dir is None:
             reader.problems.append("METISFL_STATE_DIR is not set; with METISFL_TLS_DIR it keeps the learner's own key")
+        if settings.policy is not None and settings.state_dir is None:
+            reader.problems.append("METISFL_STATE_DIR is not set; with METISFL_POLICY it keeps the site's ledger")
         reader.check()
         return settings
 

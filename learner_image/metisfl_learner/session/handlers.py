@@ -13,7 +13,9 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.connection.transfers import Download, FrozenDownload, Incoming, fraction_of
 from metisfl_learner.learner import Progress
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel, Result
 from metisfl_learner.user_code.checks import own_metrics
@@ -70,6 +72,7 @@ class TaskHandlers:
         transfers: PersistentTransfers,
         worker: Worker,
         protection: Protection,
+        policy: SitePolicy,
         *,
         evaluator: bool,
         share_metrics: bool,
@@ -78,6 +81,7 @@ class TaskHandlers:
         self._transfers = transfers
         self._worker = worker
         self._protection = protection
+        self._policy = policy
         self._share_metrics = share_metrics
         self._share_sums = share_sums
         self._loaded_sha256: str | None = None
@@ -89,10 +93,16 @@ class TaskHandlers:
         }
 
     async def execute(self, running: RunningTask) -> Result | None:
-        """Returns the result to upload, if the task has one. Raises LearnerError, RefusedError and TaskCancelled."""
+        """Returns the result to upload, if the task has one. Raises LearnerError, RefusedError, PolicyError and
+        TaskCancelled."""
         return await self._handlers[running.task.kind](running)
 
     async def _initialise(self, running: RunningTask) -> Result:
+        try:
+            self._policy.begin_initialising()
+        except PolicyError as error:
+            # The learner can still train, if another one provides the model.
+            raise RefusedError(error.message) from error
         running.set_activity(pb.ACTIVITY_INITIALISING)
         running.log.info("creating the initial model")
         return await self._call(
@@ -104,6 +114,7 @@ class TaskHandlers:
 
     async def _train(self, running: RunningTask) -> Result:
         task, prepared, progress = running.task, running.prepared, running.progress
+        await self._policy.begin_training(task, running.log)
         received = await self._download_model(running)
         if task.evaluate:
             await self._report_metrics(running, received)
@@ -115,6 +126,7 @@ class TaskHandlers:
         report = result.report
         running.log.info("trained %d batches of %d examples in %.2f s", report.batches, report.examples, report.seconds)
         _warn_of_undefined(running, "train()", report.undefined_metrics)
+        self._policy.restrict(report, prepared.context.warn)
         if not self._share_metrics:
             report.metrics_for_means.extend(report.metrics)
             del report.metrics[:], report.undefined_metrics[:]
@@ -122,6 +134,7 @@ class TaskHandlers:
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
     async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> None:
+        await self._policy.begin_evaluation(running.task)
         running.set_activity(pb.ACTIVITY_EVALUATING)
         evaluation = await self._call(
             running,
@@ -130,6 +143,7 @@ class TaskHandlers:
         )
         running.log.info("version %d: %s", running.task.model_version, _metrics(evaluation))
         _warn_of_undefined(running, "evaluate()", evaluation.undefined_metrics)
+        self._policy.restrict(evaluation, running.prepared.context.warn)
         if not self._share_metrics:
             evaluation.only_for_means = True
             # No mean needs these.

@@ -151,6 +151,7 @@ class Session:
         self._terms = terms
         prepared = self._policy.with_first_weights(await self._set_up(terms))
         _require(prepared.needs, response)
+        self._policy.accept_learner(prepared)
         self._watch.patience_seconds = prepared.cancel_seconds
         self._warnings = prepared.context.warnings
         return TaskRunner(
@@ -167,6 +168,7 @@ class Session:
             share_metrics=self._share_metrics,
             share_sums=self._share_sums,
             evaluator=terms.evaluator,
+            policy=self._policy,
         )
 
     async def _request_lease(self) -> pb.JoinResponse:

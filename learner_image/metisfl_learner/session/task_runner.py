@@ -23,7 +23,9 @@ from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.exits import ExitCode, FatalError, shareable_text
 from metisfl_learner.learner import Learner, TaskCancelled
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.session.handlers import RunningTask, TaskHandlers
 from metisfl_learner.session.hangs import HangWatch
 from metisfl_learner.session.outbox import Outbox
@@ -77,6 +79,7 @@ class TaskRunner:
         share_metrics: bool,
         share_sums: bool,
         evaluator: bool,
+        policy: SitePolicy,
     ) -> None:
         self.tracker = TaskTracker()
         self._group = group
@@ -90,7 +93,13 @@ class TaskRunner:
         self._protection = protection
         self._transfers = PersistentTransfers(client, lease)
         self._handlers = TaskHandlers(
-            self._transfers, worker, protection, evaluator=evaluator, share_metrics=share_metrics, share_sums=share_sums
+            self._transfers,
+            worker,
+            protection,
+            policy,
+            evaluator=evaluator,
+            share_metrics=share_metrics,
+            share_sums=share_sums,
         )
         self._running: RunningTask | None = None
         self._uploads: dict[str, asyncio.Task[None]] = {}
@@ -262,6 +271,8 @@ class TaskRunner:
         except TaskCancelled:
             # Cancelling the task ends this coroutine. Here, the learner's code raised the exception itself.
             await self._fail(running, RaisedError("the learner's code cancelled a task that is still needed"))
+        except PolicyError as error:
+            await self._refuse(running, error)
         except RefusedError as error:
             running.log.warning("task %s cannot be done: %s", running.task.task_id, error)
             self._outbox.put(_failure(running.task.task_id, str(error)))
@@ -305,6 +316,13 @@ class TaskRunner:
         await self._outbox.sent(FAILURE_SECONDS)
         await self._leave(message)
         raise FatalError(ExitCode.LEARNER_FAILED, f"{error} {where}") from error
+
+    async def _refuse(self, running: RunningTask, error: PolicyError) -> None:
+        """Report that a task was refused, and raise `error`."""
+        self._outbox.put(_failure(running.task.task_id, error.message))
+        await self._outbox.sent(FAILURE_SECONDS)
+        await self._leave(error.message)
+        raise error
 
     async def _leave(self, message: str) -> None:
         """Leave while the Tasks stream is still open, because closing it could discard messages that were just sent."""

@@ -52,6 +52,8 @@ class Reason(StrEnum):
     """The controller refused a learner, for example because its model has a different shape."""
     CONTROLLER_UNREACHABLE = "ControllerUnreachable"
     """A learner could not reach the controller for so long that it exited."""
+    REFUSED_BY_POLICY = "RefusedByPolicy"
+    """The federation asks for something that a learner's site policy does not allow."""
     LEARNER_UNRESPONSIVE = "LearnerUnresponsive"
     """The learner's code ignored the cancellation of a task for so long that the learner exited."""
     LEARNER_LOST = "LearnerLost"

@@ -130,6 +130,7 @@ def _environment(owner: Owner, federation: Federation, group: LearnerGroup, sett
                 LearnerVariable.TLS_DIR: pod.ACCESS_DIRECTORY if federation.spec.security.tls.enabled else None,
                 LearnerVariable.PARK_AFTER_STOP: "true",
                 LearnerVariable.SHARE_ERRORS: "true",
+                LearnerVariable.FIXED_SEEDS: "true" if federation.spec.aggregation.deterministic else None,
                 LearnerVariable.TERMINATION_LOG: _TERMINATION_LOG,
                 LearnerVariable.LOG_FORMAT: settings.log_format,
                 "PYTHONPATH": None if learner.source_ref is None else pod.SOURCE_DIRECTORY,

@@ -14,6 +14,8 @@ from metisfl_learner import LearnerContext, PartitionPlace
 def make_context() -> Callable[..., LearnerContext]:
     def make(index: int = 0, count: int = 1, **parameters: str) -> LearnerContext:
         partition = PartitionPlace(index, count)
-        return LearnerContext(f"silo-{index}", "test", parameters, partition, None, logs.logger("test"))
+        return LearnerContext(
+            f"silo-{index}", "test", parameters, partition, None, logs.logger("test"), fixed_seeds=True
+        )
 
     return make

@@ -83,3 +83,9 @@ def test_loopback_never_goes_through_a_proxy() -> None:
     launch = learner_launches(federation(), FOLDER, host(no_proxy="intranet"), ENDPOINTS)[0]
     assert launch.environment["no_proxy"] == "intranet,127.0.0.1,localhost"
     assert launch.environment["NO_PROXY"] == "intranet,127.0.0.1,localhost"
+
+
+def test_seeds_are_fixed_unless_a_site_decides() -> None:
+    site = HostSettings({}, 8, [], learner_settings={"METISFL_FIXED_SEEDS": "false"})
+    launches = (learner_launches(federation(), FOLDER, each, ENDPOINTS)[0] for each in (host(), site))
+    assert [launch.environment["METISFL_FIXED_SEEDS"] for launch in launches] == ["true", "false"]

@@ -51,7 +51,9 @@ def rounds(make: Callable[[], TorchLearner], **changes: Any) -> Any:
 
 @pytest.fixture
 def context(tmp_path: Path) -> LearnerContext:
-    return LearnerContext("silo-0", "test", {}, PartitionPlace(0, 1), tmp_path, logs.logger("test"), False, "uid")
+    return LearnerContext(
+        "silo-0", "test", {}, PartitionPlace(0, 1), tmp_path, logs.logger("test"), False, "uid", fixed_seeds=True
+    )
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["one process", "a restart before each round"])

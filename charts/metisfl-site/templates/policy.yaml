@@ -1,0 +1,10 @@
+{{- with .Values.policy }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "site.name" $ }}-policy
+  namespace: {{ $.Release.Namespace }}
+  labels: {{- include "site.labels" $ | nindent 4 }}
+data:
+  policy.yaml: {{ dict "apiVersion" "metisfl.dev/v1alpha1" "kind" "SitePolicy" "spec" . | toJson | quote }}
+{{- end }}

@@ -1,0 +1,1 @@
+"""What learners and the controller share for differential privacy: secret random numbers and the accountant."""

@@ -1,0 +1,90 @@
+"""The file in which a learner records what it was asked for and what it sent.
+
+Each line is a JSON object with `time`, `kind` and `digest`. The digest is the SHA-256 of the previous line's digest and
+the line's other fields, so that a changed or removed line is noticed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, TypeAlias
+
+from metisfl.host.durability import make_directory, sync
+from metisfl.host.files import PRIVATE
+
+FILE = "ledger.jsonl"
+"""In the learner's state directory."""
+
+Entry: TypeAlias = dict[str, Any]
+
+
+class LedgerError(ValueError):
+    """The ledger has been changed or damaged. The message names the line."""
+
+
+def read_ledger(path: Path) -> Iterator[Entry]:
+    """The entries, oldest first. Raises LedgerError at the first one that does not match its digest, and OSError."""
+    previous = ""
+    for number, line in enumerate(_complete_lines(path), 1):
+        entry = _parsed(line)
+        digest = entry.pop("digest", None)
+        if digest != _digest(previous, entry):
+            raise LedgerError(f"{path}: line {number} is damaged or was changed, or lines before it were removed")
+        previous = digest
+        yield entry
+
+
+class LedgerFile:
+    """Appends to a ledger. Only one thread of one process may do so at a time."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._previous: str | None = None
+        """The digest of the last line; None if the end of the file is not known."""
+
+    def append(self, kind: str, fields: Mapping[str, Any]) -> None:
+        """Returns when the entry is on disk. Raises OSError."""
+        previous, self._previous = self._previous, None
+        if previous is None:
+            previous = self._open()
+        entry = {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), "kind": kind, **fields}
+        digest = _digest(previous, entry)
+        with self.path.open("ab") as file:
+            file.write(json.dumps(entry | {"digest": digest}).encode() + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+        self._previous = digest
+
+    def _open(self) -> str:
+        """Create the file, or remove an unfinished last line, whose message was never sent. Returns the last digest."""
+        make_directory(self.path.parent)
+        self.path.touch(PRIVATE)
+        sync(self.path.parent)
+        size, last = 0, b""
+        for last in _complete_lines(self.path):
+            size += len(last)
+        os.truncate(self.path, size)
+        return str(_parsed(last).get("digest", ""))
+
+
+def _complete_lines(path: Path) -> Iterator[bytes]:
+    with path.open("rb") as file:
+        yield from (line for line in file if line.endswith(b"\n"))
+
+
+def _parsed(line: bytes) -> Entry:
+    """Empty if the line is not a JSON object."""
+    try:
+        entry = json.loads(line)
+    except (ValueError, RecursionError):
+        return {}
+    return entry if isinstance(entry, dict) else {}
+
+
+def _digest(previous: str, entry: Mapping[str, Any]) -> str:
+    return hashlib.sha256(f"{previous}{json.dumps(entry, sort_keys=True)}".encode()).hexdigest()

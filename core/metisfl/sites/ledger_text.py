@@ -1,0 +1,67 @@
+"""A site's ledger as text for a terminal."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from metisfl.display.formatting import number, plural, size
+from metisfl.sites.ledger import Entry
+
+_UPLOADS = ("model", "update", "frozen")
+
+
+def ledger_lines(entries: Iterable[Entry]) -> Iterator[str]:
+    """One line for each entry, and one with the totals."""
+    counts: Counter[str] = Counter()
+    sent = 0
+    for entry in entries:
+        counts[entry["kind"]] += 1
+        sent += entry.get("bytes", 0)
+        action, details = _described(entry)
+        # Terms contain the controller's text, which must not control the terminal.
+        text = "".join(each if each.isprintable() else "?" for each in ", ".join(filter(None, details)))
+        yield f"  {entry['time'][:19].replace('T', ' ')}Z  {action:<18} {text}".rstrip()
+    work = f"{plural(counts['training'], 'training')}, {plural(counts['evaluating'], 'evaluation')}"
+    yield f"  {work}, {plural(sum(counts[kind] for kind in _UPLOADS), 'upload')}, {size(sent)} sent"
+
+
+def _described(entry: Entry) -> tuple[str, list[str]]:
+    """What happened, and its details."""
+    match kind := entry["kind"]:
+        case "terms":
+            protection = _fields(entry, "secureAggregation", "differentialPrivacy") or ["updates in the clear"]
+            return "joined", [*_fields(entry, "federation", "learnerId", "parameters"), *protection]
+        case "training":
+            return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
+        case "evaluating":
+            return "asked to evaluate", [f"version {entry['modelVersion']}"]
+        case "ready":
+            return "sent sizes", _fields(entry, "trainExamples", "testExamples")
+        case "evaluation":
+            return "sent metrics", [*_fields(entry, "examples"), *_metrics(entry)]
+        case "leave":
+            return "left", [entry["message"]]
+        case _ if kind in _UPLOADS:
+            what = "initial model" if entry["initial"] and kind == "model" else ""
+            content = [size(entry["bytes"]), f"sha256 {entry['sha256'][:12]}"]
+            return f"sent {kind}", [what, *content, *_fields(entry, "examples"), *_metrics(entry)]
+        case _:
+            return f"sent {kind}", _fields(entry, *(name for name in entry if name not in ("time", "kind", "taskId")))
+
+
+def _fields(entry: Entry, *names: str) -> list[str]:
+    values = ((name, entry[name]) for name in names if name in entry)
+    return [
+        f"{name} {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}" for name, value in values
+    ]
+
+
+def _metrics(entry: Entry) -> Iterator[str]:
+    for field, prefix in (("metrics", ""), ("metricsForMeans", ""), ("localBaseline", "baseline ")):
+        metrics = entry.get(field, [])
+        if isinstance(metrics, str):  # too long, so only the digest was recorded
+            yield f"{field} {metrics}"
+        else:
+            yield from (f"{prefix}{metric['name']} {number(float(metric.get('value', 0)))}" for metric in metrics)

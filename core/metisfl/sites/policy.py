@@ -1,0 +1,90 @@
+"""A site's policy file: what a federation may ask of the site's learners.
+
+The site writes it, and it is never sent. `metisfl_learner.privacy.rules` enforces it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from pydantic import Field, ValidationError
+
+from metisfl.spec.documents import misread_keys, plain, read_documents
+from metisfl.spec.fields import Entrypoint, MetricName, ParameterKey, ParameterValue, SpecModel
+from metisfl.spec.privacy import MAX_LEARNERS
+from metisfl.spec.problems import SpecError, path_text, problems_of
+
+KIND = "SitePolicy"
+
+_Count = Annotated[int, Field(ge=0, le=1_000_000_000)]
+_Values = Annotated[list[ParameterValue], Field(max_length=1000)]
+
+
+class MaskingPolicy(SpecModel):
+    min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
+    """Minimum number of updates in a sum."""
+
+
+class PolicySpec(SpecModel):
+    """A field that is not set restricts nothing."""
+
+    entrypoints: Annotated[list[Entrypoint], Field(max_length=1000)] | None = None
+    """Classes that may be imported."""
+
+    parameters: Annotated[dict[ParameterKey, _Values], Field(max_length=1000)] | None = None
+    """Parameters that the federation may set, each with its allowed values. The value "*" allows all."""
+
+    metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
+    """Metrics that may be sent. Others are dropped."""
+
+    min_examples: _Count = 0
+    """Minimum number of examples behind an update or a metric."""
+
+    min_batch_size: _Count = 0
+    max_trainings: _Count | None = None
+    max_evaluations: _Count | None = None
+    """Both count all tasks in the ledger, also repeated ones and those of earlier federations."""
+
+    send_initial_model: bool = True
+    secure_aggregation: MaskingPolicy | None = None
+    """Updates must be masked."""
+
+
+class _Metadata(SpecModel):
+    name: Annotated[str, Field(max_length=253)] = ""
+
+
+class _PolicyFile(SpecModel):
+    api_version: Literal["metisfl.dev/v1alpha1"]
+    kind: Literal["SitePolicy"]
+    metadata: _Metadata = _Metadata()
+    spec: PolicySpec
+
+
+def read_policy(path: Path) -> PolicySpec:
+    """Raises SpecError if the file cannot be read or is not a valid policy."""
+    try:
+        documents = [document for document in read_documents(path) if document is not None]
+    except OSError as error:
+        raise SpecError([f"cannot be read: {error.strerror or error}"]) from error
+    if len(documents) != 1 or not isinstance(documents[0], dict) or documents[0].get("kind") != KIND:
+        raise SpecError([f"this is no site policy: it must hold one object of kind {KIND}"])
+    document = plain(documents[0])
+    if problems := [*misread_keys(documents[0]), *_empty_fields(document)]:
+        raise SpecError(problems)
+    try:
+        return _PolicyFile.model_validate_json(json.dumps(document), strict=True, by_alias=True, by_name=False).spec
+    except ValidationError as error:
+        raise SpecError(problems_of(error, _PolicyFile, documents[0])) from error
+
+
+def _empty_fields(mapping: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[str]:
+    """A field without a value would restrict nothing, although its author meant it to."""
+    for key, value in mapping.items():
+        if value is None:
+            yield f"{path_text((*path, key))}: has no value; give it one, such as [] or {{}}, or remove it"
+        elif isinstance(value, dict):
+            yield from _empty_fields(value, (*path, key))

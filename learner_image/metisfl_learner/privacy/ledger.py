@@ -1,0 +1,120 @@
+"""Records in the site's ledger what a learner is asked for, and each message before it is sent."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import threading
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+
+from metisfl import logs
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.ledger import FILE, LedgerError, LedgerFile, read_ledger
+from metisfl.wire.layout import Buffer
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.tasks.execution import Result
+from metisfl_learner.updates.encoder import Content
+
+TRAINING = "training"
+EVALUATING = "evaluating"
+"""Kinds of entries for work that begins."""
+
+_MAX_FIELD_CHARACTERS = 8192
+"""Of longer fields, such as the layout of a large model, only the digest is recorded."""
+
+
+class Ledger:
+    """Without a `state_dir`, nothing is recorded. If the ledger is `required`, a learner ends when it is damaged or
+    cannot be written. Otherwise, the learner logs a warning and continues. Methods raise FatalError."""
+
+    def __init__(self, state_dir: Path | None = None, *, required: bool = False) -> None:
+        self._file = None if state_dir is None else LedgerFile(state_dir / FILE)
+        self._required = required
+        self._lock = threading.Lock()
+        self._warned = False
+        self.counts: Counter[str] = Counter()
+        """Number of entries by kind. Those of earlier processes are included if the ledger is required."""
+        if self._file is not None and required:
+            try:
+                self.counts.update(entry["kind"] for entry in read_ledger(self._file.path))
+            except FileNotFoundError:
+                pass
+            except (OSError, LedgerError) as error:
+                advice = "restore it from a backup, or move it away to start a new one, whose counts begin at zero"
+                raise FatalError(ExitCode.SETTINGS, f"the site's ledger cannot be read: {error}; {advice}") from error
+
+    async def record(self, kind: str, **fields: Any) -> None:
+        """Returns when the entry is on disk."""
+        self.counts[kind] += 1
+        if self._file is not None:
+            await asyncio.to_thread(self._append, self._file, kind, fields)
+
+    async def joined(self, response: pb.JoinResponse) -> None:
+        """The terms of all later entries."""
+        await self.record("terms", **{name: value for name, value in fields_of(response).items() if name != "lease"})
+
+    async def message(self, message: pb.LearnerMessage) -> None:
+        """Heartbeats are left out, and so are the keys and shares of secure aggregation, which are secret."""
+        if self._file is None:
+            return
+        for warning in message.warnings:
+            await self.record("warning", **fields_of(warning))
+        kind = message.WhichOneof("message")
+        if kind == "masking":
+            await self.record(kind, taskId=message.masking.task_id, step=message.masking.WhichOneof("reply"))
+        elif kind not in (None, "heartbeat"):
+            part = getattr(message, str(kind))
+            await self.record(str(kind), **fields_of(part), bytes=part.ByteSize())
+
+    async def upload(self, result: Result, content: Content) -> None:
+        """Size and digest are those of the encoded and masked values, before compression."""
+        if self._file is not None:
+            await self.record(
+                pb.UploadKind.Name(content.kind).removeprefix("UPLOAD_KIND_").lower(),
+                taskId=result.task_id,
+                initial=result.initial,
+                **fields_of(result.report),
+                bytes=sum(buffer.nbytes for buffer in content.buffers),
+                sha256=await asyncio.to_thread(_sha256, content.buffers),
+            )
+
+    async def leaving(self, error: str) -> None:
+        await self.record("leave", message=error)
+
+    def _append(self, file: LedgerFile, kind: str, fields: dict[str, Any]) -> None:
+        try:
+            with self._lock:
+                file.append(kind, fields)
+        except OSError as error:
+            problem = f"the site's ledger cannot be written: {error.strerror or error}"
+            if self._required:
+                raise FatalError(ExitCode.SETTINGS, f"{problem}; nothing is sent without an entry") from error
+            if not self._warned:
+                self._warned = True
+                logs.logger(__name__).warning("%s; %s will be incomplete", problem, file.path)
+
+
+def fields_of(message: Message) -> dict[str, Any]:
+    """A message in protobuf's JSON form, without the lease, which is a credential."""
+    fields = MessageToDict(message)
+    fields.pop("leaseId", None)
+    return {name: _bounded(value) for name, value in fields.items()}
+
+
+def _bounded(value: Any) -> Any:
+    text = json.dumps(value, sort_keys=True)
+    return value if len(text) <= _MAX_FIELD_CHARACTERS else f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
+
+
+def _sha256(buffers: Iterable[Buffer]) -> str:
+    digest = hashlib.sha256()
+    for buffer in buffers:
+        digest.update(buffer.data)
+    return digest.hexdigest()

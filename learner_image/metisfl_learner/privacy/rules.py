@@ -1,0 +1,109 @@
+"""Enforces a site's policy file (`metisfl.sites.policy`), without I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, MutableSequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, TypeVar
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.terms import Terms
+
+if TYPE_CHECKING:
+    from metisfl.sites.policy import PolicySpec
+
+_ANY_VALUE = "*"
+_Figure = TypeVar("_Figure", model_pb2.Metric, pb.MetricSums)
+
+
+class PolicyError(FatalError):
+    """The message is also sent to the controller, so it names the field and nothing of the site's data."""
+
+    def __init__(self, name: str, problem: str) -> None:
+        super().__init__(ExitCode.POLICY, f"refused by the site's policy, spec.{name}: {problem}")
+
+
+@dataclass(frozen=True)
+class Rules:
+    """The methods named `check_…` raise PolicyError."""
+
+    spec: PolicySpec
+    own_parameters: Mapping[str, str] = field(default_factory=dict)
+    """They replace the federation's, whose values therefore do not matter."""
+
+    def check_entrypoint(self, entrypoint: str) -> None:
+        if self.spec.entrypoints is not None and entrypoint not in self.spec.entrypoints:
+            raise PolicyError("entrypoints", f"{entrypoint} is not allowed")
+
+    def check_terms(self, terms: Terms) -> None:
+        for name, value in sorted(terms.parameters.items()):
+            self._check_parameter(name, value)
+        if not terms.evaluator:
+            self._check_masks(terms.secure_aggregation)
+
+    def check_examples(self, examples: int) -> None:
+        """`examples`: those behind an update."""
+        if examples < self.spec.min_examples:
+            raise PolicyError("minExamples", f"an update needs at least {self.spec.min_examples} training examples")
+
+    def check_training(self, training: pb.Training, done: int) -> None:
+        """`done`: the number of earlier trainings."""
+        least, most = self.spec.min_batch_size, self.spec.max_trainings
+        if training.batch_size < least:
+            raise PolicyError(
+                "minBatchSize", f"training.batchSize is {training.batch_size}, and must be {least} or more"
+            )
+        if most is not None and done >= most:
+            raise PolicyError("maxTrainings", f"all {most} trainings have been used")
+
+    def check_evaluation(self, done: int) -> None:
+        """`done`: the number of earlier evaluations."""
+        if (most := self.spec.max_evaluations) is not None and done >= most:
+            raise PolicyError("maxEvaluations", f"all {most} evaluations have been used")
+
+    def check_initial_model(self) -> None:
+        if not self.spec.send_initial_model:
+            raise PolicyError("sendInitialModel", "another learner or spec.initialModel must provide the initial model")
+
+    def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn) -> None:
+        """Remove the metrics that must not be sent."""
+        self._drop(message.metrics, message.examples, warn)
+        if isinstance(message, pb.Evaluation):
+            self._drop(message.local_baseline, message.examples, warn)
+            self._drop(message.sums, message.examples, warn)
+        enough = message.examples >= self.spec.min_examples
+        message.undefined_metrics[:] = [name for name in message.undefined_metrics if enough and self._lists(name)]
+
+    def _drop(self, metrics: MutableSequence[_Figure], examples: int, warn: Warn) -> None:
+        for index, metric in reversed(list(enumerate(metrics))):
+            if not self._lists(metric.name):
+                del metrics[index]
+            elif (metric.examples or examples) < self.spec.min_examples:
+                warn("MetricsWithheld", "metrics of fewer examples than the site policy's minExamples are not sent")
+                del metrics[index]
+
+    def _lists(self, metric: str) -> bool:
+        return self.spec.metrics is None or metric in self.spec.metrics
+
+    def _check_parameter(self, name: str, value: str) -> None:
+        if self.spec.parameters is None or name in self.own_parameters:
+            return
+        if name not in self.spec.parameters:
+            raise PolicyError("parameters", f"the federation may not set the parameter {name!r}")
+        if not {value, _ANY_VALUE} & set(self.spec.parameters[name]):
+            raise PolicyError("parameters", f"the federation may not set the parameter {name!r} to {value!r}")
+
+    def _check_masks(self, offered: pb.SecureAggregation | None) -> None:
+        if (required := self.spec.secure_aggregation) is None:
+            return
+        if offered is None:
+            raise PolicyError("secureAggregation", "this learner's updates would not be masked")
+        # Earlier controllers announce 0. Their rosters are checked instead.
+        if 0 < offered.min_contributors < required.min_contributors:
+            raise PolicyError(
+                "secureAggregation.minContributors",
+                f"the federation has {offered.min_contributors}, and must have {required.min_contributors} or more",
+            )

@@ -1,0 +1,42 @@
+"""Reads the files with which a site restricts its learner."""
+
+from __future__ import annotations
+
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.identity_files import read_identities
+from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.privacy.rules import Rules
+from metisfl_learner.process.settings import Settings
+
+
+def site_policy(settings: Settings) -> SitePolicy:
+    """Raises FatalError."""
+    rules, identities = _rules(settings), None
+    if settings.identity is not None and settings.peers is not None:
+        identities = read_identities(settings.identity, settings.peers)
+    required = rules is not None
+    ledger = Ledger(settings.state_dir if settings.ledger or required else None, required=required)
+    return SitePolicy(identities, settings.state_dir, rules, ledger)
+
+
+def check_entrypoint(policy: SitePolicy, entrypoint: str) -> None:
+    """Raises PolicyError. An aggregator is always allowed: the class of its learners is checked before they start."""
+    if policy.rules is not None:
+        from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR
+
+        if entrypoint != AGGREGATOR:
+            policy.rules.check_entrypoint(entrypoint)
+
+
+def _rules(settings: Settings) -> Rules | None:
+    if settings.policy is None:
+        return None
+    # Imported only here, because learners start faster without pydantic.
+    from metisfl.sites.policy import read_policy
+    from metisfl.spec import SpecError
+
+    try:
+        return Rules(read_policy(settings.policy), settings.parameters)
+    except SpecError as error:
+        raise FatalError(ExitCode.SETTINGS, f"{settings.policy}: {'; '.join(error.problems)}") from error
