@@ -31,6 +31,7 @@ nav:
       - Evaluation: evaluation.md
       - Aggregation: aggregation.md
       - Robust aggregation: robustness.md
+      - Your own rules and selection: extensions.md
       - Codecs: codecs.md
   - Operate:
       - Live view: live-view.md

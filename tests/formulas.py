@@ -67,6 +67,7 @@ class Aggregation:
     """FedRec: the last model and weight of each learner."""
     _m: np.ndarray | float = 0.0
     _v: np.ndarray | None = None
+    _rounds: int = 0
 
     def next_model(self, x: np.ndarray, updates: Sequence[Update]) -> np.ndarray:
         """`x`: the newest version, as learners receive it."""
@@ -99,6 +100,11 @@ class Aggregation:
                 self.last_models |= {update.learner: (x + u[k], p[k]) for k, update in enumerate(updates)}
                 models, weights = zip(*self.last_models.values(), strict=True)
                 return np.average(models, axis=0, weights=weights) - x
+            case "Custom":  # tests/combinations/custom.py
+                self._rounds += 1
+                p *= [update.batches + update.examples for update in updates]
+                self._m = self._m / self._rounds + np.average(u, axis=0, weights=p)
+                return self._m
         return _ROBUST_RULES[rule](u, p)
 
     def _server_step(self, delta: np.ndarray) -> np.ndarray:

@@ -28,7 +28,7 @@ from metisfl_controller.aggregation.registry import kernels_of, rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext, Staged
 from metisfl_controller.cpus import available_cpus
 
-RULES = tuple(rule for rule in AggregationRule if rule is not AggregationRule.SCAFFOLD)
+RULES = tuple(rule for rule in AggregationRule if rule not in (AggregationRule.SCAFFOLD, AggregationRule.CUSTOM))
 """Scaffold is FedAvg of uploads that have two sections."""
 
 Progress = Callable[[str], None]

@@ -11,12 +11,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.api.configuration import configuration_digest
+from metisfl.extensions.loading import ExtensionError, load_all
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
 from metisfl.spec import Federation, FederationFile, SpecError
 from metisfl.spec.constraints import immutable_changes
 from metisfl.variables import ControllerVariable
+from metisfl_controller.libraries import allow_scipy
 from metisfl_controller.settings import text_in
 
 POLL_SECONDS = 2.0
@@ -43,9 +45,11 @@ class ConfigurationFiles:
         return configuration_digest(self._federation_text(), self._plan_text())
 
     def read(self) -> Configuration:
-        """Raises SettingsError if a file cannot be read, and SpecError if the Federation is invalid."""
+        """Raises SettingsError if a file cannot be read or a class of the user cannot be loaded, and SpecError if the
+        Federation is invalid."""
         federation_text, plan_text = self._federation_text(), self._plan_text()
         federation = FederationFile(federation_text).federation()
+        _load_custom_classes(federation)
         plan = PartitionPlan.of(federation.spec) if self.plan is None else _parsed(self.plan, plan_text)
         return Configuration(federation, plan, configuration_digest(federation_text, plan_text))
 
@@ -54,6 +58,16 @@ class ConfigurationFiles:
 
     def _plan_text(self) -> str:
         return "" if self.plan is None else text_in(ControllerVariable.PARTITION_PLAN, self.plan)
+
+
+def _load_custom_classes(federation: Federation) -> None:
+    """So that a mistake shows before anybody trains."""
+    if federation.spec.aggregation.custom or federation.spec.selection.custom:
+        allow_scipy()
+        try:
+            load_all(federation.spec)
+        except ExtensionError as error:
+            raise SettingsError(str(error)) from error
 
 
 def _parsed(file: Path, text: str) -> PartitionPlan:

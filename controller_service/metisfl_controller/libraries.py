@@ -20,3 +20,9 @@ def configure_libraries(environment: MutableMapping[str, str]) -> None:
     environment.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     # Makes `import scipy` raise ModuleNotFoundError.
     sys.modules["scipy"] = None  # type: ignore[assignment]
+
+
+def allow_scipy() -> None:
+    """For users' code, after the controller's own imports."""
+    if sys.modules.get("scipy", sys) is None:
+        del sys.modules["scipy"]

@@ -1,13 +1,118 @@
-"""Entrypoints, `module:Class`, that were written as the name of a file."""
+"""Imports users' classes from entrypoints, `module:Class`, with a specific message for each possible error."""
 
 from __future__ import annotations
 
+import importlib
+import inspect
+import os
 import re
+import sys
+import traceback
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Generic, TypeVar
+
+T = TypeVar("T")
 
 _FILE_AND_CLASS = re.compile(r"(?:\./)?((?:\w+/)*\w+)\.py:(\w+)")
+
+_LIBRARIES = (str(Path(os.__file__).parent), "<frozen")
+"""Where the files of the standard library are."""
+
+IMPORTING = (str(Path(importlib.__file__).parent), "<frozen importlib")
+"""Where the code of the import system is."""
+
+_PACKAGES = ("metisfl", "metisfl_controller", "metisfl_learner", "metisfl_simulation")
+"""The packages that call users' code."""
+
+
+class CodeError(Exception):
+    """The class of an entrypoint cannot be imported."""
+
+
+@dataclass(frozen=True)
+class ClassKind(Generic[T]):
+    """A base class that users derive from. `path`: where they import it from. `noun`: what a subclass is called in
+    messages. `component`: the part of the spec whose image or ConfigMap has the code."""
+
+    base: Any
+    path: str
+    noun: str
+    component: str
+
+    def load(self, entrypoint: str) -> type[T]:
+        """Raises CodeError."""
+        module_name, _, class_name = entrypoint.partition(":")
+        module = self._import(entrypoint, module_name)
+        found = getattr(module, class_name, None)
+        if found is None:
+            raise CodeError(f"entrypoint {entrypoint}: {self._no_such_class(module, class_name)}")
+        if not self._includes(found):
+            raise CodeError(
+                f"entrypoint {entrypoint}: {class_name} is not a {self.noun}; it must be a subclass of {self.path}"
+            )
+        if inspect.isabstract(found):
+            missing = ", ".join(sorted(found.__abstractmethods__))
+            raise CodeError(f"entrypoint {entrypoint}: {class_name} does not define {missing}")
+        subclass: type[T] = found
+        return subclass
+
+    def _includes(self, value: object) -> bool:
+        return inspect.isclass(value) and issubclass(value, self.base)
+
+    def _import(self, entrypoint: str, module_name: str) -> ModuleType:
+        try:
+            return importlib.import_module(module_name)
+        except ModuleNotFoundError as error:
+            if error.name is not None and (module_name == error.name or module_name.startswith(f"{error.name}.")):
+                if meant := suggest_entrypoint(entrypoint):
+                    raise CodeError(f"entrypoint {entrypoint} names a file; did you mean {meant}?") from None
+                raise CodeError(
+                    f"entrypoint {entrypoint}: there is no module '{error.name}'; in a cluster it must be in the "
+                    f"{self.component} image or in {self.component}.sourceRef's ConfigMap, locally beside the "
+                    "Federation's file"
+                ) from None
+            raise CodeError(
+                f"entrypoint {entrypoint}: importing {module_name} needs the module '{error.name}', "
+                f"which is not installed (in a cluster: in the {self.component} image)"
+            ) from error
+        except BaseException as error:
+            raise CodeError(f"entrypoint {entrypoint}: importing {module_name} raised {explain(error)}") from error
+
+    def _no_such_class(self, module: ModuleType, class_name: str) -> str:
+        classes = [
+            name
+            for name, value in vars(module).items()
+            if self._includes(value) and value.__module__ == module.__name__
+        ]
+        there = f"the {self.noun}s in it are {', '.join(classes)}" if classes else f"there is no {self.noun} in it"
+        return f"module '{module.__name__}' has no class '{class_name}'; {there}"
 
 
 def suggest_entrypoint(written: str) -> str | None:
     """`module:Class` for an entrypoint that was written as a file name, such as `learner.py:MyLearner`."""
     found = _FILE_AND_CLASS.fullmatch(written)
     return f"{found[1].replace('/', '.')}:{found[2]}" if found else None
+
+
+def explain(error: BaseException) -> str:
+    """An exception in one line: its type, its message, and the line of the user's code that raised it."""
+    text = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
+    where = location(traceback.extract_tb(error.__traceback__))
+    return f"{text} ({where})" if where else text
+
+
+def location(frames: Iterable[traceback.FrameSummary]) -> str:
+    """The line of the user's code in these frames, such as `mine.py, line 3, in train`; empty if there is none."""
+    packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
+    frames = [frame for frame in frames if not frame.filename.startswith(IMPORTING)]
+    own = [f for f in frames if not f.filename.startswith(packages) or "examples" in Path(f.filename).parts]
+    outer = [f for f in own if "site-packages" not in f.filename and not f.filename.startswith(_LIBRARIES)]
+    if not own:
+        return ""
+    last = (outer or own)[-1]
+    # The file name of code from notebooks in cloudpickle.
+    file = "notebook cell" if last.filename == "<dynamic-code>" else Path(last.filename).name
+    return f"{file}, line {last.lineno}, in {last.name}"

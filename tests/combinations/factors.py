@@ -38,7 +38,10 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
         "FedAsync": {"protocol.type": "Asynchronous"},
         "FedBuff": {"protocol.type": "Asynchronous", "protocol.asynchronous.bufferSize": 2},
     },
-    "rule": _field("aggregation.rule", *MEANS, *ROBUST),
+    "rule": {
+        **_field("aggregation.rule", *MEANS, *ROBUST),
+        "Custom": {"aggregation.rule": "Custom", "aggregation.custom.entrypoint": "tests.combinations.custom:Rule"},
+    },
     "optimizer": {
         "no": {},
         "Momentum": {"aggregation.serverOptimizer": {"type": "Momentum", "momentum": "0.5"}},
@@ -49,7 +52,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
         **_field("transport.codec", "Float32", "BFloat16", "Float16", "Int8"),
         "TopK": {"transport.codec": "TopK", "transport.topK.fraction": "0.25"},
     },
-    "selection": _field("selection.type", "All", "Random", "RoundRobin", "PowerOfChoice", "PerGroup"),
+    "selection": _field("selection.type", "All", "Random", "RoundRobin", "PowerOfChoice", "PerGroup", "Custom"),
     "weighting": _field("aggregation.weighting", "TrainingExamples", "CompletedBatches", "Participants"),
     "masks": {
         "no": {},
@@ -84,10 +87,13 @@ def _other_than(factor: str, *values: str) -> set[Level]:
 
 
 _CONFLICTS = (
-    (_one_of("protocol", *ASYNCHRONOUS), _one_of("rule", "Scaffold", *ROBUST) | _other_than("selection", "All")),
+    (
+        _one_of("protocol", *ASYNCHRONOUS),
+        _one_of("rule", "Scaffold", "Custom", *ROBUST) | _other_than("selection", "All"),
+    ),
     (_one_of("protocol", "FedAsync"), _other_than("codec", "Float32")),
     (_one_of("protocol", "FedBuff"), _one_of("rule", "FedRec")),
-    (_one_of("rule", *ROBUST), _other_than("optimizer", "no") | _one_of("clipping", "yes")),
+    (_one_of("rule", "Custom", *ROBUST), _other_than("optimizer", "no") | _one_of("clipping", "yes")),
     (_one_of("rule", "Median", "TrimmedMean", "Bulyan"), _one_of("codec", "TopK")),
     (
         _one_of("rule", "Scaffold", *ROBUST) - _one_of("rule", "GeometricMedian"),

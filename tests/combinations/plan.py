@@ -126,6 +126,7 @@ class Plan:
             "RoundRobin": {"selection.roundRobin.learners": count},
             "PowerOfChoice": {"selection.powerOfChoice": {"learners": count, "candidates": total}},
             "PerGroup": {"selection.perGroup.learners": count - 1},
+            "Custom": {"selection.custom": {"entrypoint": "tests.combinations.custom:InTurn", "learners": count}},
         }[self.row["selection"]]
 
     def _deadline(self) -> dict[str, Any]:

@@ -81,12 +81,12 @@ spec:
                     properties:
                       name:
                         description: Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted
-                          in every learner's pod, on its PYTHONPATH.
+                          in the pods, on their PYTHONPATH.
                         maxLength: 63
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required:
+                    required: &id004
                     - name
                     type: object
                     description: Python code to mount in addition to the code in the image.
@@ -459,11 +459,13 @@ spec:
                     - RoundRobin
                     - PowerOfChoice
                     - PerGroup
+                    - Custom
                     type: string
                     default: All
                     description: 'All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin:
                       a fixed number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates
-                      drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.'
+                      drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.
+                      Custom: your own class.'
                   random:
                     description: Required for type Random.
                     properties:
@@ -536,6 +538,36 @@ spec:
                     required:
                     - learners
                     type: object
+                  custom:
+                    description: Required for type Custom.
+                    properties:
+                      entrypoint:
+                        description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
+                          in controller.sourceRef.
+                        maxLength: 253
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      parameters:
+                        description: Strings that the class reads from self.parameters.
+                        maxProperties: 64
+                        type: object
+                        additionalProperties:
+                          maxLength: 1024
+                          type: string
+                      seed:
+                        description: 'Seed of self.random, together with the number of the round. Default: 0.'
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
+                      learners:
+                        description: Number of learners per round.
+                        maximum: 100000
+                        minimum: 1
+                        type: integer
+                    required:
+                    - entrypoint
+                    - learners
+                    type: object
                   minLearners:
                     maximum: 100000
                     minimum: 1
@@ -563,6 +595,7 @@ spec:
                     - Bulyan
                     - GeometricMedian
                     - CenteredClip
+                    - Custom
                     type: string
                     default: FedAvg
                     description: 'FedAvg: the weighted mean of the participants'' models (arXiv 1602.05629). FedStride: the
@@ -570,10 +603,10 @@ spec:
                       that take different numbers of local steps (arXiv 2007.07481). FedRec: the mean of every learner''s
                       latest model, from whichever round; these models are stored on the controller''s volume. Scaffold: FedAvg
                       in which learners correct their steps with control variates to reduce client drift (arXiv 1910.06378);
-                      the learners must support this. The other rules are robust against malicious learners. Median and TrimmedMean:
-                      of each parameter (arXiv 1803.01498). Krum and MultiKrum: the updates closest to the others (NeurIPS
-                      2017). Bulyan: based on Krum (arXiv 1802.07927). GeometricMedian: arXiv 1912.13445. CenteredClip: arXiv
-                      2012.10333.'
+                      the learners must support this. Custom: your own class. The other rules are robust against malicious
+                      learners. Median and TrimmedMean: of each parameter (arXiv 1803.01498). Krum and MultiKrum: the updates
+                      closest to the others (NeurIPS 2017). Bulyan: based on Krum (arXiv 1802.07927). GeometricMedian: arXiv
+                      1912.13445. CenteredClip: arXiv 2012.10333.'
                   fedStride:
                     description: For rule FedStride.
                     properties:
@@ -684,6 +717,37 @@ spec:
                         maximum: 1000
                         minimum: 1
                         type: integer
+                    type: object
+                  custom:
+                    description: For rule Custom, which requires it.
+                    properties:
+                      entrypoint:
+                        description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
+                          in controller.sourceRef.
+                        maxLength: 253
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      parameters:
+                        description: Strings that the class reads from self.parameters.
+                        maxProperties: 64
+                        type: object
+                        additionalProperties:
+                          maxLength: 1024
+                          type: string
+                      seed:
+                        default: 0
+                        description: Seed of self.random, together with the number of the round.
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
+                      minUpdates:
+                        default: 1
+                        description: Minimum number of updates in a round, whatever the quorum.
+                        maximum: 100000
+                        minimum: 1
+                        type: integer
+                    required:
+                    - entrypoint
                     type: object
                   weighting:
                     enum:
@@ -1323,6 +1387,19 @@ spec:
                     minLength: 1
                     type: string
                     description: Controller image. By default, the one that the operator was installed with.
+                  sourceRef:
+                    properties:
+                      name:
+                        description: Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted
+                          in the pods, on their PYTHONPATH.
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required: *id004
+                    type: object
+                    description: Python code for aggregation.custom and selection.custom, in addition to the code in the image.
+                      It runs with the controller's rights, and can read its keys.
                   protectFromEviction:
                     default: false
                     description: 'Protect the pod with a PodDisruptionBudget while the federation runs, so that `kubectl drain`

@@ -81,12 +81,12 @@ spec:
                     properties:
                       name:
                         description: Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted
-                          in every learner's pod, on its PYTHONPATH.
+                          in the pods, on their PYTHONPATH.
                         maxLength: 63
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required:
+                    required: &id004
                     - name
                     type: object
                     description: Python code to mount in addition to the code in the image.
@@ -502,11 +502,13 @@ spec:
                     - RoundRobin
                     - PowerOfChoice
                     - PerGroup
+                    - Custom
                     type: string
                     default: All
                     description: 'All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin:
                       a fixed number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates
-                      drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.'
+                      drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.
+                      Custom: your own class.'
                   random:
                     description: Required for type Random.
                     properties:
@@ -582,6 +584,36 @@ spec:
                     required:
                     - learners
                     type: object
+                  custom:
+                    description: Required for type Custom.
+                    properties:
+                      entrypoint:
+                        description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
+                          in controller.sourceRef.
+                        maxLength: 253
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      parameters:
+                        description: Strings that the class reads from self.parameters.
+                        maxProperties: 64
+                        type: object
+                        additionalProperties:
+                          maxLength: 1024
+                          type: string
+                      seed:
+                        description: 'Seed of self.random, together with the number of the round. Default: 0.'
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
+                      learners:
+                        description: Number of learners per round.
+                        maximum: 100000
+                        minimum: 1
+                        type: integer
+                    required:
+                    - entrypoint
+                    - learners
+                    type: object
                   minLearners:
                     maximum: 100000
                     minimum: 1
@@ -600,6 +632,8 @@ spec:
                   message: powerOfChoice is required for type PowerOfChoice, and not allowed for other types
                 - rule: has(self.perGroup) == (self.type == 'PerGroup')
                   message: perGroup is required for type PerGroup, and not allowed for other types
+                - rule: has(self.custom) == (self.type == 'Custom')
+                  message: custom is required for type Custom, and not allowed for other types
               aggregation:
                 description: 'How updates are combined into the next global model. For example: {rule: FedAvg, serverOptimizer:
                   {type: Adam, learningRate: ''0.1''}}'
@@ -618,6 +652,7 @@ spec:
                     - Bulyan
                     - GeometricMedian
                     - CenteredClip
+                    - Custom
                     type: string
                     default: FedAvg
                     description: 'FedAvg: the weighted mean of the participants'' models (arXiv 1602.05629). FedStride: the
@@ -625,10 +660,10 @@ spec:
                       that take different numbers of local steps (arXiv 2007.07481). FedRec: the mean of every learner''s
                       latest model, from whichever round; these models are stored on the controller''s volume. Scaffold: FedAvg
                       in which learners correct their steps with control variates to reduce client drift (arXiv 1910.06378);
-                      the learners must support this. The other rules are robust against malicious learners. Median and TrimmedMean:
-                      of each parameter (arXiv 1803.01498). Krum and MultiKrum: the updates closest to the others (NeurIPS
-                      2017). Bulyan: based on Krum (arXiv 1802.07927). GeometricMedian: arXiv 1912.13445. CenteredClip: arXiv
-                      2012.10333.'
+                      the learners must support this. Custom: your own class. The other rules are robust against malicious
+                      learners. Median and TrimmedMean: of each parameter (arXiv 1803.01498). Krum and MultiKrum: the updates
+                      closest to the others (NeurIPS 2017). Bulyan: based on Krum (arXiv 1802.07927). GeometricMedian: arXiv
+                      1912.13445. CenteredClip: arXiv 2012.10333.'
                   fedStride:
                     description: For rule FedStride.
                     properties:
@@ -739,6 +774,37 @@ spec:
                         maximum: 1000
                         minimum: 1
                         type: integer
+                    type: object
+                  custom:
+                    description: For rule Custom, which requires it.
+                    properties:
+                      entrypoint:
+                        description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
+                          in controller.sourceRef.
+                        maxLength: 253
+                        pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
+                        type: string
+                      parameters:
+                        description: Strings that the class reads from self.parameters.
+                        maxProperties: 64
+                        type: object
+                        additionalProperties:
+                          maxLength: 1024
+                          type: string
+                      seed:
+                        default: 0
+                        description: Seed of self.random, together with the number of the round.
+                        maximum: 2147483647
+                        minimum: 0
+                        type: integer
+                      minUpdates:
+                        default: 1
+                        description: Minimum number of updates in a round, whatever the quorum.
+                        maximum: 100000
+                        minimum: 1
+                        type: integer
+                    required:
+                    - entrypoint
                     type: object
                   weighting:
                     enum:
@@ -854,6 +920,12 @@ spec:
                   message: geometricMedian is for rule GeometricMedian only
                 - rule: '!has(self.centeredClip) || self.rule == ''CenteredClip'''
                   message: centeredClip is for rule CenteredClip only
+                - rule: '!has(self.custom) || self.rule == ''Custom'''
+                  message: custom is for rule Custom only
+                - rule: self.rule != 'Custom' || has(self.custom)
+                  message: rule Custom requires custom.entrypoint, the class of your rule
+                - rule: '!has(self.custom) || (self.serverOptimizer.type == ''None'' && !has(self.clipNorm))'
+                  message: serverOptimizer and clipNorm cannot be used with rule Custom, whose class computes the whole step
                 - rule: '!(self.rule in [''Median'', ''TrimmedMean'', ''Krum'', ''MultiKrum'', ''Bulyan'', ''CenteredClip'',
                     ''GeometricMedian'']) || (self.serverOptimizer.type == ''None'' && !has(self.clipNorm))'
                   message: serverOptimizer and clipNorm are for rules that use the mean of all updates, and not for Median,
@@ -1431,6 +1503,19 @@ spec:
                     minLength: 1
                     type: string
                     description: Controller image. By default, the one that the operator was installed with.
+                  sourceRef:
+                    properties:
+                      name:
+                        description: Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted
+                          in the pods, on their PYTHONPATH.
+                        maxLength: 63
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                    required: *id004
+                    type: object
+                    description: Python code for aggregation.custom and selection.custom, in addition to the code in the image.
+                      It runs with the controller's rights, and can read its keys.
                   protectFromEviction:
                     default: false
                     description: 'Protect the pod with a PodDisruptionBudget while the federation runs, so that `kubectl drain`
@@ -1943,13 +2028,21 @@ spec:
                 (!has(g.nodeSelector) || g.nodeSelector.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'))))
                 && (!has(self.controller) || (!has(self.controller.nodeSelector) || self.controller.nodeSelector.all(k, k.matches('^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$')))))
               message: podLabels, podAnnotations, nodeSelector must have keys such as 'team' or 'example.org/team'
+            - rule: '!has(self.aggregation.custom) || [self.aggregation.custom.minUpdates].all(needed, (has(self.selection.random)
+                ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g, has(g.role) && g.role ==
+                ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()) > double(needed
+                - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners >= needed) && (!has(self.selection.powerOfChoice)
+                || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom) || self.selection.custom.learners
+                >= needed))'
+              message: 'aggregation.custom.minUpdates is more than a round can have: add learners, or select more of them'
             - rule: '[self.aggregation.rule == ''Krum'' ? 2 * (has(self.aggregation.krum) ? self.aggregation.krum.byzantine
                 : 1) + 3 : self.aggregation.rule == ''MultiKrum'' ? 2 * (has(self.aggregation.multiKrum) ? self.aggregation.multiKrum.byzantine
                 : 1) + 3 : self.aggregation.rule == ''Bulyan'' ? 4 * (has(self.aggregation.bulyan) ? self.aggregation.bulyan.byzantine
                 : 1) + 3 : 1].all(needed, (has(self.selection.random) ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g,
                 has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
                 : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners
-                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed))'
+                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom)
+                || self.selection.custom.learners >= needed))'
               message: 'Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3: add learners,
                 select more of them, or reduce byzantine'
             - rule: '!has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates
@@ -2014,10 +2107,11 @@ spec:
                 (has(self.selection.random) ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g,
                 has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
                 : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners
-                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.perGroup)
-                || self.learnerGroups.map(g, [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners
-                : has(g.replicas) ? g.replicas : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous)
-                && has(self.protocol.synchronous.overSelect) ? self.protocol.synchronous.overSelect : 0) >= needed)))'
+                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom)
+                || self.selection.custom.learners >= needed) && (!has(self.selection.perGroup) || self.learnerGroups.map(g,
+                [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
+                : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect)
+                ? self.protocol.synchronous.overSelect : 0) >= needed)))'
               message: 'privacy.secureAggregation requires minContributors learners in each round: add learners, select more
                 of them, or reduce minContributors'
             - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || self.learnerGroups.map(g, has(g.role) &&

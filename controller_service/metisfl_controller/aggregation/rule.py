@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar, Self
 
@@ -37,6 +37,13 @@ class Staged:
     scale: float = 1.0
     """Factor for the update (trained model − base), 0 … 1, such as a discount for staleness. It does not change the
     upload's weight in a mean."""
+
+    round: int = 1
+    """The round in which it counts."""
+
+    examples: int = 1
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    """Size of the training data and training metrics, as the learner has reported them."""
 
 
 class Rule(ABC):

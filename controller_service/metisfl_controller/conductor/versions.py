@@ -56,6 +56,7 @@ class Versions:
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     _rule: Rule | None = None
     _order: FoldOrder | None = None
+    _round: int = 0
     _bytes_at_begin: tuple[int, int] = (0, 0)
 
     async def adopt(self, task: TaskId) -> m.Committed | m.AggregationFailed:
@@ -160,6 +161,7 @@ class Versions:
         """`started_at`: when the first round of the federation began."""
         assert self._rule is not None
         self.abandon()
+        self._round = number
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
         async with self._turn:
@@ -198,7 +200,17 @@ class Versions:
         slot = self.uploads.of(fold.task).slot
         slot.set_use(Use.IN_USE)
         await slot.settled()
-        return Staged(slot.buffer, fold.weight, fold.task.learner, fold.steps, fold.scale)
+        report = self.accepted.get(fold.task) or TrainingReport()
+        return Staged(
+            slot.buffer,
+            fold.weight,
+            fold.task.learner,
+            fold.steps,
+            fold.scale,
+            self._round,
+            report.examples,
+            report.metrics,
+        )
 
     def abandon(self) -> None:
         """The current round will not be committed. Free the slots of uploads that were waiting for it."""

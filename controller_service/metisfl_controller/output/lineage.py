@@ -1,4 +1,4 @@
-"""The lineage file, which describes how each model was created: rounds, contributors and spec. Pure."""
+"""The lineage file, which describes how each model was created: rounds, contributors and spec."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any
 
 from metisfl import __version__
 from metisfl.api import BestVersion
+from metisfl.extensions.loading import load_all
 from metisfl.spec import FederationSpec
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.state.records import Outcome, RoundRecord, StoredVersion
@@ -37,6 +38,7 @@ def lineage(
         "uid": uid,
         "controllerVersion": __version__,
         "specSha256": spec_digest(spec),
+        **({"codeSha256": code} if (code := load_all(spec)) else {}),
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},

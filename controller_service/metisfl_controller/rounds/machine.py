@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 
 from metisfl.api.reasons import RunReason
+from metisfl.extensions.loading import ExtensionError
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
@@ -101,8 +102,11 @@ class Machine:
         self._learners.selector.observe(event)
         if self.phase is not Phase.ENDED:
             self.evaluators.handle(event)
-            self._apply(event)
-            self._advance()
+            try:
+                self._apply(event)
+                self._advance()
+            except ExtensionError as error:
+                self._fail(RunReason.SELECTION_FAILED, str(error))
         commands = self._out.copy()
         self._out.clear()
         return commands

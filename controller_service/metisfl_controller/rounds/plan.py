@@ -93,7 +93,10 @@ class Plan:
         everybody = [Candidate(f"{group}-{i}") for group, count in awaited.items() for i in range(count)]
         # Without rounds, one learner is enough to continue.
         quorum_percent = 1 if isinstance(member, AsynchronousSpec) else member.quorum_percent
-        quorum = quorum_of(len(selection.select(everybody, round=1)), quorum_percent)
+        # A user's class is only called with real candidates.
+        custom = spec.selection.custom
+        selected = min(custom.learners, len(everybody)) if custom else len(selection.select(everybody, round=1))
+        quorum = quorum_of(selected, quorum_percent)
         secure = spec.secure_aggregation
         min_updates = max(spec.aggregation.updates_needed, secure.min_contributors if secure else 1)
         plan = cls(

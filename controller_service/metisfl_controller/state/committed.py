@@ -245,7 +245,8 @@ class CommittedState:
             self.contributions[learner] = self.contributions.get(learner, 0) + 1
         for learner in (*record.contributed, *record.lost):
             before = self.learners.get(learner, History())
-            told = record.contributed[learner].metrics if learner in record.contributed else {}
-            self.learners[learner] = History(record.number, before.rounds + 1, {**before.metrics, **told})
+            report = record.contributed.get(learner)
+            told, seconds = (report.metrics, report.seconds) if report else ({}, before.seconds)
+            self.learners[learner] = History(record.number, before.rounds + 1, {**before.metrics, **told}, seconds)
         for task in sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt)):
             self.counted[task.learner] = str(task)

@@ -38,5 +38,7 @@ class RunReason(StrEnum):
     """No learner could provide the initial model, or the one in spec.initialModel cannot be used."""
     AGGREGATION_FAILED = "AggregationFailed"
     """The updates of a round could not be aggregated."""
+    SELECTION_FAILED = "SelectionFailed"
+    """The class in selection.custom raised an exception, or returned an unusable result."""
     SECURE_AGGREGATION_FAILED = "SecureAggregationFailed"
     """The sum of a round's masked updates could not be opened."""

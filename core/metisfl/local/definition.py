@@ -61,8 +61,7 @@ class Definition:
         federation = file.federation(overrides)
         if federation.spec.parent is not None:
             raise SpecError(["spec.parent: this is the federation of an aggregator's group; run its parent"])
-        reference = federation.spec.learner.source_ref
-        source = file.source(reference.name) if reference else {}
+        source = _source(file, federation)
         _refuse_file_name(federation.spec.learner.entrypoint, beside, source)
         federation = with_initial_model(with_data_paths(federation, beside), beside, RUNS)
         return cls(federation, source, beside, file.objections(overrides))
@@ -101,6 +100,15 @@ class Definition:
             host = HostSettings(dict(os.environ), usable_processors(), [*code, *import_paths])
             limits = Limits(startup=startup_timeout)
             return run_federation(self.federation, folder, uid, host, display, write_report, limits, show_address)
+
+
+def _source(file: FederationFile, federation: Federation) -> dict[str, str]:
+    """The code of learners and controller, which share one folder here. Raises SpecError."""
+    references = (federation.spec.learner.source_ref, federation.spec.controller.source_ref)
+    learner, controller = (file.source(reference.name) if reference else {} for reference in references)
+    if differing := [name for name, text in controller.items() if learner.get(name, text) != text]:
+        raise SpecError([f"spec.controller.sourceRef: learner.sourceRef has another file {differing[0]}; rename one"])
+    return learner | controller
 
 
 def _refuse_file_name(entrypoint: str, beside: Path, source: Container[str]) -> None:

@@ -47,7 +47,7 @@ class HostSettings:
     environment: Mapping[str, str]
     processors: int
     import_paths: Sequence[Path]
-    """Folders from which learners import the user's code, in order of precedence."""
+    """Folders from which processes import the user's code, in order of precedence."""
 
     listen: str | None = None
     """Where the controller listens for learners, as host:port. By default, on a free port of this machine only."""
@@ -86,6 +86,9 @@ def controller_launch(
         settings[ControllerVariable.TLS_DIR] = str(folder.certificates.controller)
     if federation.spec.controller.threads is not None:
         settings[ControllerVariable.THREADS] = str(federation.spec.controller.threads)
+    if custom := federation.spec.aggregation.custom or federation.spec.selection.custom:
+        path = python_path(host.import_paths, host.environment.get("PYTHONPATH"), custom.entrypoint)
+        return Launch(name, _module("metisfl_controller"), _base(host) | settings | {"PYTHONPATH": path})
     return Launch(name, _module("metisfl_controller"), _base(host) | settings)
 
 

@@ -22,7 +22,7 @@ from metisfl.local.results.record import RunRecord
 from metisfl.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
 from metisfl.local.session import Limits
 from metisfl.spec import FederationFile, SpecError
-from metisfl.variables import LearnerVariable
+from metisfl.variables import ControllerVariable, LearnerVariable
 
 __all__ = ["RunError", "RunResult", "run"]
 
@@ -57,6 +57,11 @@ def run(
         raise RunError(
             "metisfl.run() was called by the module that holds the learner's class, while a learner imported it; put "
             'the call under `if __name__ == "__main__":`'
+        )
+    if os.environ.get(ControllerVariable.FEDERATION_FILE):
+        raise RunError(
+            "metisfl.run() was called by the module that holds your rule or selection, while the controller imported "
+            'it; put the call under `if __name__ == "__main__":`'
         )
     if resume and output is None:
         raise RunError("resume=True requires output, the folder of the run to continue")

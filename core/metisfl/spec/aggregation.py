@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field
 
-from metisfl.spec import robust, server_optimizer
+from metisfl.spec import participants, robust, server_optimizer
 from metisfl.spec.aggregation_rules import PROPERTIES, AggregationRule, RuleProperties
-from metisfl.spec.constraint import Constraint
+from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.custom import CustomAggregationSpec
 from metisfl.spec.fields import DecimalBelowOne, PositiveDecimalString, SpecModel
 from metisfl.spec.members import Selector, only_for
 from metisfl.spec.robust import (
@@ -59,10 +60,10 @@ class AggregationSpec(SpecModel):
     the number of models in memory. FedNova: the mean of normalised updates, for learners that take different numbers of
     local steps (arXiv 2007.07481). FedRec: the mean of every learner's latest model, from whichever round; these models
     are stored on the controller's volume. Scaffold: FedAvg in which learners correct their steps with control variates
-    to reduce client drift (arXiv 1910.06378); the learners must support this. The other rules are robust against
-    malicious learners. Median and TrimmedMean: of each parameter (arXiv 1803.01498). Krum and MultiKrum: the updates
-    closest to the others (NeurIPS 2017). Bulyan: based on Krum (arXiv 1802.07927). GeometricMedian: arXiv 1912.13445.
-    CenteredClip: arXiv 2012.10333."""
+    to reduce client drift (arXiv 1910.06378); the learners must support this. Custom: your own class. The other rules
+    are robust against malicious learners. Median and TrimmedMean: of each parameter (arXiv 1803.01498). Krum and
+    MultiKrum: the updates closest to the others (NeurIPS 2017). Bulyan: based on Krum (arXiv 1802.07927).
+    GeometricMedian: arXiv 1912.13445. CenteredClip: arXiv 2012.10333."""
 
     fed_stride: FedStrideSpec | None = None
     """For rule FedStride."""
@@ -91,6 +92,9 @@ class AggregationSpec(SpecModel):
     centered_clip: CenteredClipSpec | None = None
     """For rule CenteredClip."""
 
+    custom: CustomAggregationSpec | None = None
+    """For rule Custom, which requires it."""
+
     weighting: Weighting = Weighting.TRAINING_EXAMPLES
     """Weight of each update. TrainingExamples: the number of examples it was trained on. CompletedBatches: the number
     of batches it was trained on. Participants: the same for all. Median, TrimmedMean, Krum, MultiKrum, Bulyan and
@@ -118,6 +122,8 @@ class AggregationSpec(SpecModel):
     @property
     def updates_needed(self) -> int:
         """Without as many updates in a round there is no result."""
+        if self.custom is not None:
+            return self.custom.min_updates
         return robust.updates_needed(self.model_dump(mode="json", by_alias=True, exclude_none=True))
 
     @property
@@ -133,6 +139,16 @@ class AggregationSpec(SpecModel):
         return self.fed_nova or FedNovaSpec()
 
 
+def _custom_rule_has_enough_learners(spec: Json) -> bool:
+    custom = spec.get("aggregation", {}).get("custom")
+    return custom is None or participants.suffice(spec, custom.get("minUpdates", 1))
+
+
+def _custom_rule_stands_alone(aggregation: Json) -> bool:
+    optimizer = aggregation.get("serverOptimizer", {}).get("type", "None")
+    return "custom" not in aggregation or (optimizer == "None" and "clipNorm" not in aggregation)
+
+
 CONSTRAINTS: tuple[Constraint, ...] = (
     *(
         only_for(
@@ -143,6 +159,25 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         )
         for rule, properties in PROPERTIES.items()
         if properties.member
+    ),
+    Constraint(
+        path=("spec", "aggregation"),
+        message="rule Custom requires custom.entrypoint, the class of your rule",
+        holds=lambda aggregation: aggregation.get("rule") != AggregationRule.CUSTOM or "custom" in aggregation,
+        cel=f"self.rule != '{AggregationRule.CUSTOM}' || has(self.custom)",
+    ),
+    Constraint(
+        path=("spec", "aggregation"),
+        message="serverOptimizer and clipNorm cannot be used with rule Custom, whose class computes the whole step",
+        holds=_custom_rule_stands_alone,
+        cel="!has(self.custom) || (self.serverOptimizer.type == 'None' && !has(self.clipNorm))",
+    ),
+    Constraint(
+        path=("spec",),
+        message="aggregation.custom.minUpdates is more than a round can have: add learners, or select more of them",
+        holds=_custom_rule_has_enough_learners,
+        cel="!has(self.aggregation.custom) || "
+        f"[self.aggregation.custom.minUpdates].all(needed, {participants.SUFFICE})",
     ),
     *server_optimizer.CONSTRAINTS,
     *robust.CONSTRAINTS,

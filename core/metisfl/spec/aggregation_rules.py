@@ -27,6 +27,7 @@ class AggregationRule(StrEnum):
     BULYAN = "Bulyan"
     GEOMETRIC_MEDIAN = "GeometricMedian"
     CENTERED_CLIP = "CenteredClip"
+    CUSTOM = "Custom"
 
 
 class WithoutRounds(Enum):
@@ -199,6 +200,17 @@ PROPERTIES: Mapping[AggregationRule, RuleProperties] = {
         member="centeredClip",
         robust=True,
         weighted=False,
+        by_coordinate=False,
+        updates_per_attacker=None,
+        control_variates=False,
+        sum_is_enough=False,
+        of_means=False,
+        without_rounds=WithoutRounds.NEVER,
+    ),
+    AggregationRule.CUSTOM: RuleProperties(
+        member="custom",
+        robust=False,
+        weighted=True,
         by_coordinate=False,
         updates_per_attacker=None,
         control_variates=False,

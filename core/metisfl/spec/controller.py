@@ -9,6 +9,7 @@ from pydantic import Field
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.expose import ExposeSpec
 from metisfl.spec.fields import Image, MemoryQuantity, ObjectName, Quantity, SpecModel
+from metisfl.spec.learner import SourceRef
 from metisfl.spec.pods import PodOptions
 
 
@@ -37,6 +38,10 @@ class ControllerSpec(PodOptions):
 
     image: Image | None = None
     """Controller image. By default, the one that the operator was installed with."""
+
+    source_ref: SourceRef | None = None
+    """Python code for aggregation.custom and selection.custom, in addition to the code in the image. It runs with the
+    controller's rights, and can read its keys."""
 
     protect_from_eviction: bool = False
     """Protect the pod with a PodDisruptionBudget while the federation runs, so that `kubectl drain` waits for the

@@ -11,8 +11,8 @@ from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
 
 class SourceRef(SpecModel):
     name: ObjectName
-    """Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted in every learner's pod, on
-    its PYTHONPATH."""
+    """Name of a ConfigMap in the same namespace whose keys are Python files. It is mounted in the pods, on their
+    PYTHONPATH."""
 
 
 class LearnerSpec(SpecModel):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.spec import groups
 from metisfl.spec.constraint import Json
 
-_COUNTED = ("roundRobin", "powerOfChoice")
+_COUNTED = ("roundRobin", "powerOfChoice", "custom")
 """Selection types that set the number of participants."""
 
 

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from metisfl.spec.constraint import Constraint
+from metisfl.spec.custom import CustomSelectionSpec
 from metisfl.spec.fields import MetricName, PositiveFraction, SpecModel
 from metisfl.spec.members import only_for
 
@@ -21,6 +22,7 @@ class SelectionType(StrEnum):
     ROUND_ROBIN = "RoundRobin"
     POWER_OF_CHOICE = "PowerOfChoice"
     PER_GROUP = "PerGroup"
+    CUSTOM = "Custom"
 
 
 class RandomSpec(SpecModel):
@@ -69,7 +71,7 @@ class SelectionSpec(SpecModel):
     type: SelectionType = SelectionType.ALL
     """All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin: a fixed number
     of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates drawn by data size (arXiv
-    2010.01243). PerGroup: a fixed number of learners from each learner group."""
+    2010.01243). PerGroup: a fixed number of learners from each learner group. Custom: your own class."""
 
     random: RandomSpec | None = None
     """Required for type Random."""
@@ -83,6 +85,9 @@ class SelectionSpec(SpecModel):
     per_group: PerGroupSpec | None = None
     """Required for type PerGroup."""
 
+    custom: CustomSelectionSpec | None = None
+    """Required for type Custom."""
+
     min_learners: Annotated[int, Field(ge=1, le=100_000)] | None = None
     """Number of learners that must be ready before a round starts. By default, the quorum of a round with all
     learners."""
@@ -93,6 +98,7 @@ _MEMBERS = {
     "roundRobin": SelectionType.ROUND_ROBIN,
     "powerOfChoice": SelectionType.POWER_OF_CHOICE,
     "perGroup": SelectionType.PER_GROUP,
+    "custom": SelectionType.CUSTOM,
 }
 
 CONSTRAINTS: tuple[Constraint, ...] = (

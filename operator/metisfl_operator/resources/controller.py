@@ -30,6 +30,7 @@ def controller_set(owner: Owner, federation: Federation, settings: Settings, rep
     labels = names.labels(owner.name, names.CONTROLLER)
     selector = names.selector_labels(owner.name, names.CONTROLLER)
     spec = federation.spec
+    source = spec.controller.source_ref
     read_once = [spec.controller.memory_budget, spec.security.tls.model_dump(mode="json")]
     return {
         "apiVersion": "apps/v1",
@@ -55,6 +56,7 @@ def controller_set(owner: Owner, federation: Federation, settings: Settings, rep
                         {"name": pod.CONFIG_VOLUME, "configMap": {"name": name}},
                         _access(owner, federation),
                         pod.scratch(),
+                        *([{"name": pod.SOURCE_VOLUME, "configMap": {"name": source.name}}] if source else []),
                         *(parent_volumes(federation, spec.parent) if spec.parent else []),
                         *spec.controller.volumes,
                     ],
@@ -87,6 +89,11 @@ def _container(owner: Owner, federation: Federation, settings: Settings) -> Mani
             pod.mount(pod.CONFIG_VOLUME, pod.CONFIG_DIRECTORY, read_only=True),
             pod.mount(pod.ACCESS_VOLUME, pod.ACCESS_DIRECTORY, read_only=True),
             pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
+            *(
+                [pod.mount(pod.SOURCE_VOLUME, pod.CONTROLLER_SOURCE_DIRECTORY, read_only=True)]
+                if spec.source_ref
+                else []
+            ),
             *spec.volume_mounts,
         ],
         # Kernels are compiled before the first response, which takes time on a busy node.
@@ -117,6 +124,7 @@ def _environment(owner: Owner, federation: Federation, settings: Settings) -> li
             # Compiled kernels are kept on the volume, so that a restarted controller is ready within seconds.
             ControllerVariable.KERNEL_CACHE: f"{pod.STATE_DIRECTORY}/numba",
             ControllerVariable.THREADS: None if spec.threads is None else str(spec.threads),
+            "PYTHONPATH": pod.CONTROLLER_SOURCE_DIRECTORY if spec.source_ref else None,
         }
     )
 

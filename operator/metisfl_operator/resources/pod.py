@@ -11,6 +11,7 @@ from metisfl_operator.resources.metadata import Manifest
 STATE_DIRECTORY = "/var/lib/metisfl"
 CONFIG_DIRECTORY = "/etc/metisfl"
 SOURCE_DIRECTORY = "/etc/metisfl/source"
+CONTROLLER_SOURCE_DIRECTORY = "/etc/metisfl-source"  # nothing can be mounted in the read-only CONFIG_DIRECTORY
 ACCESS_DIRECTORY = "/etc/metisfl-access"
 SCRATCH_DIRECTORY = "/tmp"  # the container's own, an emptyDir
 

@@ -38,7 +38,7 @@ PROTOCOLS: dict[str, dict[str, Any]] = {
     "Asynchronous, buffered": {"type": "Asynchronous", "asynchronous": {"bufferSize": 3}},
 }
 RULES: dict[str, dict[str, Any]] = {
-    **{rule.value: {"rule": rule.value} for rule in AggregationRule},
+    **{rule.value: {"rule": rule.value} for rule in AggregationRule if rule is not AggregationRule.CUSTOM},
     **{
         f"FedAvg, {optimizer.value}": {"serverOptimizer": {"type": optimizer.value}}
         for optimizer in ServerOptimizerType

@@ -127,6 +127,8 @@ def test_a_federation_that_uses_a_refused_field_admits_no_aggregators(path):
     values = {"rule": "Median", "weighting": "Participants", "localBaseline": True, "type": "SemiSynchronous"}
     selector = "rule" if section == "aggregation" else "type"
     spec = {section: {field: values[field]} if field in values else {selector: field[0].upper() + field[1:]}}
+    if field == "custom":
+        spec[section][field] = {"entrypoint": "mine:Rule"}
     assert why_no_aggregators(federation({"name": "a", "replicas": 20}, **spec).spec)
     with pytest.raises(SpecError, match="aggregator requires"):
         federation({"name": "a", "replicas": 20, "aggregator": {"learners": 2}}, **spec)

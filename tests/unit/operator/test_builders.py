@@ -58,6 +58,7 @@ FULL: dict[str, Any] = {
     ],
     "controller": {
         "protectFromEviction": True,
+        "sourceRef": {"name": "rules"},
         "env": [{"name": "A", "value": "b"}],
         "volumes": [{"name": "more", "emptyDir": {}}],
         "volumeMounts": [{"name": "more", "mountPath": "/more"}],
@@ -330,3 +331,16 @@ def test_the_learners_behind_an_aggregator_are_a_federation_of_their_own(
     (bootstrap,) = [v["secret"] for v in pod["volumes"] if v["name"] == "metisfl-parent"]
     assert bootstrap["secretName"] == "demo-north-bootstrap"
     assert not violations(pod)
+
+
+def test_the_controller_imports_from_its_source_which_is_in_no_other_mount(objects: Callable[..., Objects]) -> None:
+    found = objects(controller={"sourceRef": {"name": "rules"}})
+    (workload,) = (each for (kind, name), each in found.items() if kind == "StatefulSet" and "controller" in name)
+    pod = workload["spec"]["template"]["spec"]
+    container = pod["containers"][0]
+    (volume,) = (each["name"] for each in pod["volumes"] if each.get("configMap") == {"name": "rules"})
+    mounts = {mount["name"]: Path(mount["mountPath"]) for mount in container["volumeMounts"]}
+    source = mounts.pop(volume)
+    assert {"name": "PYTHONPATH", "value": str(source)} in container["env"]
+    assert not any(source.is_relative_to(other) for other in mounts.values())
+    assert not any("sourceRef" in json.dumps(each) for each in found.values())

@@ -17,6 +17,8 @@ class History:
     last_round: int = 0
     rounds: int = 0
     metrics: Mapping[str, float] = field(default_factory=dict)
+    seconds: float | None = None
+    """Duration of its last training that counted."""
 
 
 class Selector:
@@ -26,7 +28,7 @@ class Selector:
         self.policy = policy
         self._warned: str | None = None
         self._known = {
-            learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics)
+            learner: Candidate(learner, 0, past.last_round, past.rounds, past.metrics, past.seconds)
             for learner, past in (history or {}).items()
         }
         self._order: list[str] = []
@@ -70,7 +72,9 @@ class Selector:
             case m.LearnerReady(learner):
                 self._known[learner] = replace(self._candidate(learner), examples=event.examples)
             case m.UpdateVerified(task, report):
-                self._reported(task.learner, report.metrics)
+                known = self._candidate(task.learner)
+                metrics = {**known.metrics, **report.metrics}
+                self._known[task.learner] = replace(known, metrics=metrics, seconds=report.seconds)
             case m.Evaluated(learner, _, report):
                 self._reported(learner, report.metrics)
             case _:

@@ -76,7 +76,8 @@ LARGE = Layout.of(
 @pytest.mark.parametrize(
     "members",
     [
-        *({"rule": rule} for rule in AggregationRule if rule is not AggregationRule.SCAFFOLD),
+        *({"rule": rule} for rule in AggregationRule if rule not in (AggregationRule.SCAFFOLD, AggregationRule.CUSTOM)),
+        {"rule": "Custom", "custom": {"entrypoint": "tests.combinations.custom:Rule"}},
         {"clipNorm": "1", "serverOptimizer": {"type": "Adam"}},
         {"rule": "FedRec", "clipNorm": "1"},
     ],

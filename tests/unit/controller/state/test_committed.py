@@ -33,8 +33,8 @@ async def test_parts_in_rounds_and_metrics_come_back(tmp_path: Path) -> None:
         await committed.load()
         assert committed.learners == {
             # Of the metrics it reported, the last value of each.
-            "a-0": History(2, 2, {"loss": 0.25, "accuracy": 0.5}),
-            "a-1": History(2, 2, {}),
+            "a-0": History(2, 2, {"loss": 0.25, "accuracy": 0.5}, seconds=1.5),
+            "a-1": History(2, 2, {}, seconds=0.0),
             "b-0": History(1, 1, {}),
         }
         # Version 2 is evaluated again.

@@ -6,6 +6,7 @@ from fractions import Fraction
 
 from metisfl.spec.selection import SelectionSpec, SelectionType
 from metisfl_controller.rounds.policies.selection.all import All
+from metisfl_controller.rounds.policies.selection.custom import Custom
 from metisfl_controller.rounds.policies.selection.per_group import PerGroup
 from metisfl_controller.rounds.policies.selection.policy import Selection
 from metisfl_controller.rounds.policies.selection.power_of_choice import PowerOfChoice
@@ -31,3 +32,6 @@ def selection_of(spec: SelectionSpec) -> Selection:
         case SelectionType.PER_GROUP:
             assert spec.per_group is not None
             return PerGroup(spec.per_group.learners)
+        case SelectionType.CUSTOM:
+            assert spec.custom is not None
+            return Custom(spec.custom)

@@ -2,32 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
 from typing import Protocol
 
-
-@dataclass(frozen=True)
-class Candidate:
-    """A learner that could take part now."""
-
-    learner: str
-    examples: int = 0
-    """Size of its training data."""
-
-    last_round: int = 0
-    """The last round in which it took part; 0 if there is none."""
-
-    rounds: int = 0
-    """Number of rounds in which it took part."""
-
-    metrics: Mapping[str, float] = field(default_factory=dict)
-    """The last value that it reported for each metric, from training or evaluation."""
-
-    @property
-    def group(self) -> str:
-        """The learner group, from `<group>-<ordinal>`."""
-        return self.learner.rpartition("-")[0]
+from metisfl.extensions import Candidate as Candidate
 
 
 class Selection(Protocol):

@@ -1,0 +1,100 @@
+"""The changes in an encoded upload as named arrays, for users' rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.wire import narrowing
+from metisfl.wire.codecs import Encoding
+from metisfl.wire.layout import Buffer
+from metisfl.wire.narrowing import BLOCK
+from metisfl.wire.segments import EncodedSegment, Form
+
+Array = NDArray[Any]
+
+
+class TensorRange(NamedTuple):
+    """A tensor is the elements `start` … `stop` (exclusive) of a segment."""
+
+    encoded: EncodedSegment
+    start: int
+    stop: int
+    shape: tuple[int, ...]
+
+    @property
+    def dtype(self) -> np.dtype[Any]:
+        """The dtype to compute in. Sums of 16-bit numbers would lose most of a small change."""
+        return np.dtype(np.float64 if self.encoded.segment.dtype == np.float64 else np.float32)
+
+    def of(self, model: Buffer) -> Array:
+        """The tensor as a view of a model's flat buffer."""
+        return self.encoded.segment.of(model)[self.start : self.stop].reshape(self.shape)
+
+
+def trainable_ranges(encoding: Encoding) -> dict[str, TensorRange]:
+    """The trainable floating-point tensors, in the order of the layout."""
+    segments = {encoded.segment.dtype.name: encoded for encoded in encoding.segments if encoded.differs}
+    starts = dict.fromkeys(segments, 0)
+    ranges = {}
+    for tensor in encoding.layout.tensors:
+        if tensor.trainable and tensor.dtype in segments:
+            start = starts[tensor.dtype]
+            starts[tensor.dtype] = stop = start + tensor.elements
+            ranges[tensor.name] = TensorRange(segments[tensor.dtype], start, stop, tensor.shape)
+    return ranges
+
+
+def read_only(array: Array) -> Array:
+    view = array.view()
+    view.flags.writeable = False
+    return view
+
+
+class Changes(Mapping[str, Array]):
+    """Decodes one tensor at each access, so that the updates of a round take no more memory than their uploads."""
+
+    def __init__(self, ranges: Mapping[str, TensorRange], content: Buffer, base: Mapping[str, Array] | None) -> None:
+        """`base`: the model to subtract; None if the content is already a difference."""
+        self._ranges = ranges
+        self._content = content
+        self._base = base
+
+    def __getitem__(self, name: str) -> Array:
+        tensor = self._ranges[name]
+        values = _decoded(tensor, self._content)
+        if self._base is not None:
+            values = values - self._base[name].reshape(-1)
+        return read_only(values.reshape(tensor.shape))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._ranges)
+
+    def __len__(self) -> int:
+        return len(self._ranges)
+
+
+def _decoded(tensor: TensorRange, content: Buffer) -> Array:
+    """Shape (elements,). It may be a view of `content`."""
+    encoded, start, stop, _ = tensor
+    values: Array
+    match encoded.form:
+        case Form.RAW:
+            return encoded.raw(content)[start:stop].astype(tensor.dtype, copy=False)
+        case Form.BFLOAT16:
+            return np.asarray(encoded.halves(content)[start:stop].view(narrowing.BFLOAT16), tensor.dtype)
+        case Form.FLOAT16:
+            return encoded.halves(content)[start:stop].view(np.float16).astype(tensor.dtype)
+        case Form.INT8:
+            block = start // BLOCK
+            values = np.empty(stop - block * BLOCK, tensor.dtype)
+            narrowing.from_int8(encoded.codes(content)[block * BLOCK : stop], encoded.scales(content)[block:], values)
+            return values[start - block * BLOCK :]
+        case Form.TOPK:
+            indices, values = encoded.indices(content), np.empty(stop - start, tensor.dtype)
+            kept = slice(*np.searchsorted(indices, [start, stop]))
+            narrowing.from_topk(indices[kept] - np.uint32(start), encoded.values(content)[kept], values)
+            return values

@@ -1,0 +1,137 @@
+"""Custom: the user's subclass of `metisfl.extensions.Aggregation` computes the trainable floating-point tensors.
+
+All other tensors get the weighted mean, as with FedAvg. The user's state is kept in its stored form between rounds, so
+a round receives the same values whether or not the controller was restarted, and a failed round changes nothing.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, ClassVar, Self
+
+import numpy as np
+
+from metisfl.extensions import Aggregation, Update
+from metisfl.extensions.loading import AGGREGATION, ExtensionError, call, described, load
+from metisfl.spec.aggregation import AggregationSpec
+from metisfl.spec.aggregation_rules import AggregationRule
+from metisfl.wire.codecs import Encoding
+from metisfl.wire.layout import Buffer, Layout, is_float
+from metisfl.wire.narrowing import first_not_finite
+from metisfl_controller.aggregation.changes import Changes, read_only, trainable_ranges
+from metisfl_controller.aggregation.kernels import folding
+from metisfl_controller.aggregation.kernels.schedule import Kernel
+from metisfl_controller.aggregation.memory import sums_bytes
+from metisfl_controller.aggregation.rule import FUSED, ConfiguredRule, RuleContext, Staged
+from metisfl_controller.aggregation.sums import SegmentSums, Term
+
+_PREFIX = "custom."
+"""Of the names in the stored state, so that a user's name is never one that the file format reserves."""
+
+
+class Custom(ConfiguredRule):
+    """Calls the user's rule, and checks its result."""
+
+    implements: ClassVar[AggregationRule] = AggregationRule.CUSTOM
+    gathers: ClassVar[bool] = True
+    compares: ClassVar[bool] = True
+    needs_base = True
+
+    def __init__(self, context: RuleContext) -> None:
+        """Raises ExtensionError."""
+        assert context.spec.custom is not None
+        self._spec = context.spec.custom
+        self._class = load(AGGREGATION, self._spec)
+        self._encoding = encoding = context.encoding
+        self._allocate = context.allocate
+        self._ranges = trainable_ranges(encoding)
+        self._others = [SegmentSums(encoded, context.allocate) for encoded in encoding.segments if not encoded.differs]
+        self._state: Mapping[str, Buffer] = {}
+
+    @classmethod
+    def of(cls, context: RuleContext) -> Self:
+        return cls(context)
+
+    @classmethod
+    def kernels(cls, spec: AggregationSpec, encoding: Encoding, learners: int) -> Iterator[Kernel]:
+        return iter(folding.kernels(encoding, FUSED))
+
+    @classmethod
+    def kept_bytes(cls, spec: AggregationSpec, layout: Layout, learners: int) -> int:
+        """An estimate for the arrays of the user's code: two models in float32."""
+        return sums_bytes(layout)
+
+    def reset(self) -> None:
+        """Nothing changes before a round is finished."""
+
+    def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
+        """Raises ValueError, also if the user's code fails or returns an unusable result."""
+        assert base is not None
+        if not last:
+            raise ValueError("there is no update to aggregate")
+        model = {name: read_only(at.of(base).astype(at.dtype, copy=False)) for name, at in self._ranges.items()}
+        subtracted = None if self._encoding.updates else model
+        updates = [self._update(upload, subtracted) for upload in last]
+        rule = self._class(self._spec.parameters, last[0].round, self._spec.seed)
+        rule.state = {name.removeprefix(_PREFIX): np.load(io.BytesIO(data.data)) for name, data in self._state.items()}
+        result = call(rule, "aggregate", lambda: rule.aggregate(dict(model), updates))
+        new = self._allocate(self._encoding.layout.nbytes)
+        try:
+            self._write(result, new)
+            state = _stored(rule)
+        except ValueError as error:
+            raise ExtensionError(f"{described(rule, 'aggregate')} {error}") from error
+        terms, total = [Term(upload.content, upload.weight) for upload in last], sum(each.weight for each in last)
+        for sums in self._others:
+            sums.mean(terms, total, sums.encoded.segment.of(new), None, 0.0)
+        self._state = state
+        return new
+
+    def state(self) -> Mapping[str, Buffer]:
+        return self._state
+
+    def restore(self, state: Mapping[str, Buffer]) -> None:
+        super().restore({name: data for name, data in state.items() if not name.startswith(_PREFIX)})
+        self._state = dict(sorted(state.items()))
+
+    def _update(self, upload: Staged, subtracted: Mapping[str, Any] | None) -> Update:
+        change = Changes(self._ranges, upload.content, subtracted)
+        return Update(upload.learner, change, upload.weight, upload.examples, upload.steps, dict(upload.metrics))
+
+    def _write(self, result: object, model: Buffer) -> None:
+        """Round the user's tensors to the model's dtypes. Raises ValueError."""
+        if not isinstance(result, Mapping):
+            raise ValueError(f"returned {type(result).__name__}; it must return a dictionary of arrays, like `model`")
+        if unknown := [name for name in result if name not in self._ranges]:
+            raise ValueError(f"returned tensor '{unknown[0]}', which is not in `model`")
+        for name, tensor in self._ranges.items():
+            if name not in result:
+                raise ValueError(f"returned no tensor '{name}'")
+            values, out = np.asarray(result[name]), tensor.of(model)
+            if values.shape != tensor.shape or not is_float(values.dtype):
+                found, expected = f"{values.dtype}{list(values.shape)}", f"{tensor.dtype}{list(tensor.shape)}"
+                raise ValueError(f"returned tensor '{name}' as {found}, expected {expected}")
+            with np.errstate(over="ignore", under="ignore", invalid="ignore"):
+                out[...] = values
+            if first_not_finite(out.reshape(-1)) is not None:
+                raise ValueError(f"returned tensor '{name}' with NaN, or values outside the range of {out.dtype}")
+
+
+def _stored(rule: Aggregation) -> dict[str, Buffer]:
+    """The rule's state as the bytes of .npy files, which keep shapes and dtypes. Raises ValueError."""
+    stored = {}
+    state: object = rule.state
+    if not isinstance(state, Mapping):
+        raise ValueError(f"set self.state to {type(state).__name__}; it must be a dictionary")
+    for name, value in state.items():
+        is_array = isinstance(value, np.ndarray | np.generic | int | float) and np.asarray(value).dtype.kind in "biufc"
+        if not (isinstance(name, str) and is_array):
+            raise ValueError(
+                f"set self.state[{name!r}] to {type(value).__name__}; keys must be strings, and values must be numbers "
+                "or NumPy arrays of numbers"
+            )
+        file = io.BytesIO()
+        np.save(file, value, allow_pickle=False)
+        stored[_PREFIX + name] = np.frombuffer(file.getbuffer(), np.uint8)
+    return dict(sorted(stored.items()))

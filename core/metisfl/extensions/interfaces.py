@@ -1,0 +1,102 @@
+"""The classes that users derive from, and the values that their methods receive."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from types import MappingProxyType
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+Weights = Mapping[str, NDArray[Any]]
+"""Tensor names to arrays."""
+
+
+@dataclass(frozen=True)
+class Update:
+    """The result of one learner's training."""
+
+    learner: str
+    change: Weights
+    """The trained model minus the current one, with the names, shapes and dtypes of `model`. The arrays are read-only,
+    and are decoded at each access."""
+
+    weight: float = 1.0
+    """Above 0, as `spec.aggregation.weighting` sets it. The weights of a round do not add up to 1."""
+
+    examples: int = 1
+    """Size of the training data."""
+
+    steps: int = 1
+    """Number of batches that the learner trained on."""
+
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    """What the learner's `train` has reported."""
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """A learner that could take part now."""
+
+    learner: str
+    examples: int = 0
+    """Size of its training data."""
+
+    last_round: int = 0
+    """The last round in which it took part; 0 if there is none."""
+
+    rounds: int = 0
+    """Number of rounds in which it took part."""
+
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    """The last value that it reported for each metric, from training or evaluation."""
+
+    seconds: float | None = None
+    """Duration of its last training; None if it has not delivered an update yet."""
+
+    @property
+    def group(self) -> str:
+        """The learner group, from `<group>-<ordinal>`."""
+        return self.learner.rpartition("-")[0]
+
+
+class Extension:
+    """What rules and selection policies have in common. The controller creates a new instance for each call, so a
+    restart does not change any result."""
+
+    def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
+        self.parameters: Mapping[str, str] = MappingProxyType(dict(parameters or {}))
+        """The strings in `custom.parameters`."""
+        self.round = round
+        """Number of the current round, from 1."""
+        self.random = np.random.default_rng([seed, round])
+        """Depends only on `custom.seed` and the round."""
+
+
+class Aggregation(Extension, ABC):
+    """An aggregation rule, for `spec.aggregation.rule: Custom`."""
+
+    def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
+        super().__init__(parameters, round, seed)
+        self.state: dict[str, Any] = {}
+        """Arrays and numbers to keep for the next round. They are committed with the version. Numbers come back as
+        arrays with shape ()."""
+
+    @abstractmethod
+    def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
+        """The next model, with the names and shapes of `model` and finite values.
+
+        `model`: the trainable floating-point tensors that the learners received, read-only, in float32 or, if the model
+        has that, in float64. All other tensors get the weighted mean. `updates`: in the order of the learners' names.
+        """
+
+
+class Selection(Extension, ABC):
+    """A selection policy, for `spec.selection.type: Custom`."""
+
+    @abstractmethod
+    def select(self, candidates: Sequence[Candidate], count: int) -> Iterable[Candidate]:
+        """Exactly `count` different candidates. `candidates`: at least `count`, in the order of their names."""

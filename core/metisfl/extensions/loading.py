@@ -1,0 +1,81 @@
+"""Loads the classes that `custom` names in a spec, and calls them."""
+
+from __future__ import annotations
+
+import hashlib
+import inspect
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+from typing import TypeVar
+
+from metisfl.entrypoints import ClassKind, CodeError, explain
+from metisfl.extensions.interfaces import Aggregation, Extension, Selection
+from metisfl.spec import FederationSpec
+from metisfl.spec.custom import CustomSpec
+
+E = TypeVar("E", bound=Extension)
+T = TypeVar("T")
+
+AGGREGATION: ClassKind[Aggregation] = ClassKind(Aggregation, "metisfl.extensions.Aggregation", "rule", "controller")
+SELECTION: ClassKind[Selection] = ClassKind(Selection, "metisfl.extensions.Selection", "selection", "controller")
+
+
+class ExtensionError(ValueError):
+    """The user's rule or selection cannot be loaded, has failed, or has returned something unusable."""
+
+
+def load(kind: ClassKind[E], spec: CustomSpec) -> type[E]:
+    """Raises ExtensionError."""
+    try:
+        found = kind.load(spec.entrypoint)
+    except CodeError as error:
+        raise ExtensionError(str(error)) from error
+    if found.__init__ is not kind.base.__init__:
+        raise ExtensionError(
+            f"entrypoint {spec.entrypoint}: {found.__name__} must not define __init__, because each round has a new "
+            "instance; read self.parameters in its method, where a rule can keep arrays in self.state"
+        )
+    return found
+
+
+def load_all(spec: FederationSpec) -> dict[str, str]:
+    """Load the classes of a federation. Returns the SHA-256 of the file of each, by entrypoint. Raises
+    ExtensionError."""
+    digests = {}
+    if rule := spec.aggregation.custom:
+        digests[rule.entrypoint] = _digest(load(AGGREGATION, rule))
+    if selection := spec.selection.custom:
+        digests[selection.entrypoint] = _digest(load(SELECTION, selection))
+    return digests
+
+
+def call(instance: Extension, method: str, run: Callable[[], T]) -> T:
+    """Run a method of the user's instance. Raises ExtensionError with the line of the user's code."""
+    attributes = set(vars(instance))
+    try:
+        result = run()
+    except (Exception, SystemExit) as error:
+        raise ExtensionError(f"{type(instance).__name__}.{method}() raised {explain(error)}") from error
+    if added := sorted(vars(instance).keys() - attributes):
+        advice = "keep it in self.state" if isinstance(instance, Aggregation) else "a selection has no state"
+        raise ExtensionError(
+            f"{described(instance, method)} set self.{added[0]}, which would be lost after this round; {advice}"
+        )
+    return result
+
+
+def described(instance: Extension, method: str) -> str:
+    """A method in messages, such as `Mean.aggregate() (mine.py, line 7)`."""
+    code = getattr(inspect.unwrap(getattr(instance, method)), "__code__", None)
+    where = f" ({Path(code.co_filename).name}, line {code.co_firstlineno})" if code else ""
+    return f"{type(instance).__name__}.{method}(){where}"
+
+
+@cache
+def _digest(found: type) -> str:
+    """Cached, because the file may be changed after it was imported. Empty if the class has no file."""
+    try:
+        return hashlib.sha256(Path(inspect.getfile(found)).read_bytes()).hexdigest()
+    except (OSError, TypeError):
+        return ""
