@@ -90,6 +90,7 @@ class LoadLearner:
             framework="load",
             codecs=supported_codecs(),
             compressions=supported_compressions(),
+            capabilities=[pb.CAPABILITY_ATTACHMENTS],
         )
         terms = await self._join(request, timeout=120)
         self._lease = terms.lease.id
@@ -117,9 +118,16 @@ class LoadLearner:
                 await tasks.write(self._evaluation(task))
 
     async def _fetch(self, task: pb.Task) -> None:
-        await self._downloads.transfer(lambda call: self._receive(call, task))
+        if task.download:
+            received = sum(map(len, task.download))
+        else:
+            received = await self._downloads.transfer(lambda call: self._receive(call, task))
+        if received < self._payloads.download_bytes:
+            raise RuntimeError(
+                f"version {task.model_version}: {received} bytes of {self._payloads.download_bytes} came"
+            )
 
-    async def _receive(self, call: Any, task: pb.Task) -> None:
+    async def _receive(self, call: Any, task: pb.Task) -> int:
         received = 0
         request = pb.DownloadRequest(
             lease_id=self._lease, model_version=task.model_version, codec=self._payloads.download_codec
@@ -127,10 +135,7 @@ class LoadLearner:
         await call.write(request)
         while (message := await call.read()) is not grpc.aio.EOF and not message.startswith(FINISH):
             received += len(message)
-        if received < self._payloads.download_bytes:
-            raise RuntimeError(
-                f"version {task.model_version}: {received} bytes of {self._payloads.download_bytes} came"
-            )
+        return received
 
     async def _deliver(self, task: pb.Task, payload: Payload, report: pb.TrainingReport) -> None:
         header = pb.UploadHeader(
@@ -140,16 +145,20 @@ class LoadLearner:
             base_version=task.model_version,
             sections=[payload.section],
             report=report,
+            granted=task.granted,
         )
         await self._uploads.transfer(lambda call: self._send(call, header, payload))
 
     async def _send(self, call: Any, header: pb.UploadHeader, payload: Payload) -> None:
-        await call.write(pb.UploadRequest(header=header))
-        reply = await call.read()
-        if not reply.HasField("grant"):
-            raise RuntimeError(f"no grant came: {reply}")
-        for message in payload.messages():
-            await call.write(message)
+        first = pb.UploadRequest(header=header).SerializeToString()
+        if header.granted and payload.attachment:
+            await call.write(b"".join((first, *payload.attachment)))
+        else:
+            await call.write(first)
+            if not header.granted and not (reply := await call.read()).HasField("grant"):
+                raise RuntimeError(f"no grant came: {reply}")
+            for message in payload.messages():
+                await call.write(message)
         reply = await call.read()
         if reply.receipt.outcome != pb.OUTCOME_ACCEPTED:
             raise RuntimeError(f"the upload was not accepted: {reply}")

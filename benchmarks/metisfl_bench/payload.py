@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import cached_property
 
 import numpy as np
 
@@ -13,6 +14,7 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl.wire.sections import MODEL_SECTION
 
 SEED = 20231101
@@ -45,6 +47,13 @@ class Payload:
         yield from self._messages or frames.encode_section(0, self.content.data)
         finish = model_pb2.Finish(section_checksums=[self.checksum])
         yield pb.UploadRequest(finish=finish).SerializeToString()
+
+    @cached_property
+    def attachment(self) -> list[bytes]:
+        """What makes a serialised header a whole upload. Empty if that is too large."""
+        if self.section.ByteSize() + self.content.nbytes > ATTACHED_BYTES:
+            return []
+        return frames.attachment(pb.UploadRequest.ATTACHED_FIELD_NUMBER, self.messages())
 
 
 def whole_model(layout: Layout) -> Payload:

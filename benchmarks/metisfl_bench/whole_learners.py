@@ -27,7 +27,7 @@ from metisfl import logs
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
-from metisfl.wire.capabilities import announced
+from metisfl.wire.capabilities import ATTACHMENTS, announced
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
@@ -176,7 +176,8 @@ class _Learner:
             framework="load",
             codecs=supported_codecs(),
             compressions=supported_compressions(),
-            capabilities=announced(),
+            # These learners take turns, so they download a model when they can hold it.
+            capabilities=[number for number in announced() if number != ATTACHMENTS.number],
         )
         terms = await self.client.join(request)
         self._lease, self._leaving = terms.lease.id, False

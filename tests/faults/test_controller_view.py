@@ -55,7 +55,8 @@ def sessions_of(recorder: Recorder) -> list[Session]:
             one = session(reply.task_id)
             one.opened[one.positions[reply.task_id]] = {each.position: each.content for each in reply.opened.shares}
     task_id = ""
-    for request in (pb.UploadRequest.FromString(message) for message in recorder.messages("Upload")):
+    sent = map(pb.UploadRequest.FromString, recorder.messages("Upload"))
+    for request in (each for first in sent for each in (first, *map(pb.UploadRequest.FromString, first.attached))):
         if request.HasField("header"):
             task_id = request.header.task_id
         elif request.HasField("chunk") and "/train/" in task_id:

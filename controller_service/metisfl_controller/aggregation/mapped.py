@@ -75,6 +75,8 @@ class MappedFile:
         whole = np.frombuffer(mapping, dtype=np.uint8)
         mapping.address = whole.ctypes.data
         self.buffer: Buffer = whole[:nbytes]
+        self.max_unsynced = WRITTEN_BACK_BYTES
+        """The file is synced each time that this much has been written."""
 
     def write(self, offset: int, data: memoryview) -> None:
         """Write bytes at an offset. Blocks while the disk is busy. Raises OSError."""
@@ -85,7 +87,7 @@ class MappedFile:
             piece = os.pwrite(self._descriptor, data[:WRITTEN_BACK_BYTES], offset)
             data, offset = data[piece:], offset + piece
             self._unsynced += piece
-            if self._unsynced >= WRITTEN_BACK_BYTES:
+            if self._unsynced >= self.max_unsynced:
                 sync_data(self._descriptor)
                 self._unsynced = 0
 

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
+from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import mapped_zeros
 
 DEFAULT_SHARE = 0.6
@@ -35,6 +36,13 @@ would wait for each other's round trips."""
 
 MAX_SLOTS = 4096
 
+STREAM_BYTES = 3 * CHUNK_BYTES
+"""What gRPC holds of a transfer: twice its size, and at most this. It is counted for spare slots and for grants in
+advance, because there can be thousands of them."""
+
+HISTORY_BYTES = 64 << 20
+"""Disk space that is kept free for the history."""
+
 
 def sums_bytes(layout: Layout) -> int:
     """Memory for the sums of rules that use the mean: a float64 for each element."""
@@ -48,12 +56,18 @@ def default_budget(available: int) -> int:
 
 @dataclass(frozen=True)
 class MemoryPlan:
-    """Up to `slots` uploads of `slot_bytes` are received at the same time. `on_disk`: they and all models are in mapped
-    files."""
+    """`slots` uploads of `slot_bytes` are received at the same time, which keeps the controller busy on a fast network.
+    `on_disk`: they and all models are in mapped files."""
 
     slot_bytes: int
     slots: int
     on_disk: bool
+    spare_slots: int = 0
+    """Further slots that fit the budget. They are only allocated if the usual ones do not keep the controller busy."""
+    commit_bytes: int = 0
+    """Disk space that is kept free for the next version and the rule's state."""
+    advance_grants: int = 0
+    """Number of uploads that may be sent before they have a slot."""
 
     @classmethod
     def of(
@@ -72,9 +86,15 @@ class MemoryPlan:
         """
         rest = budget - (kept_bytes + (2 + travelling) * layout.nbytes)
         wanted = min(max_slots, max(SLOTS, SMALL_BYTES // max(1, upload_bytes)))
+        commit_bytes = kept_bytes + 2 * layout.nbytes + HISTORY_BYTES
         if rest < upload_bytes:
-            return cls(upload_bytes, min(SLOTS, wanted), True)
-        return cls(upload_bytes, min(wanted, rest // max(1, upload_bytes)), False)
+            return cls(upload_bytes, min(SLOTS, wanted), True, 0, commit_bytes)
+        slots = min(wanted, rest // max(1, upload_bytes))
+        rest -= slots * upload_bytes
+        stream = min(2 * max(1, upload_bytes, layout.nbytes), STREAM_BYTES)
+        grants = min(slots, rest // stream)
+        spare = min(max_slots - slots, (rest - grants * stream) // (upload_bytes + stream))
+        return cls(upload_bytes, slots, False, spare, commit_bytes, grants)
 
 
 @dataclass(frozen=True)

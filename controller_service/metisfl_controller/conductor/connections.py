@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import PARTIAL_MODELS, Need, refusal
+from metisfl.wire.capabilities import ATTACHMENTS, PARTIAL_MODELS, Need, refusal
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.rpc import AGGREGATOR
@@ -90,6 +90,7 @@ class Connections:
             self.registry.refuse(request.group, request.ordinal, message)
         learner = self.registry.join(request.group, request.ordinal, request.framework[:63], self.clock())
         learner.partial_models = PARTIAL_MODELS.number in request.capabilities
+        learner.attachments = ATTACHMENTS.number in request.capabilities
         self._end_stream(learner, StreamRefusedError(f"another process has joined as {learner.id}"))
         self._note_activity(learner)
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})

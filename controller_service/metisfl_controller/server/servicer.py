@@ -27,6 +27,7 @@ from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.connections import StreamRefusedError, TaskStream
 from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.gate import Gate, NotAdmittedError
+from metisfl_controller.server.attachments import Attachments
 from metisfl_controller.server.calls import Context, abort, admitted, first_message, holder, next_message
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
@@ -96,9 +97,10 @@ class Servicer:
     async def tasks(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
         stream = await self._open(messages, context)
         reader = asyncio.ensure_future(self._read(stream, messages, context))
+        attachments = Attachments(self._conductor) if stream.learner.attachments else None
         try:
             while isinstance(item := await stream.outbox.get(), pb.Task):
-                await context.write(item)
+                await context.write(await attachments.add_to(item) if attachments else item)
             match item:
                 case DisconnectedError():
                     return
@@ -112,6 +114,8 @@ class Servicer:
                     await abort(context, grpc.StatusCode.UNAUTHENTICATED, f"the lease has ended: {item}")
         finally:
             reader.cancel()
+            if attachments:
+                attachments.end_grant()
             self._conductor.connections.close_stream(stream)
 
     async def _open(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> TaskStream:

@@ -1,7 +1,8 @@
 """The Upload call. Each upload consists of a header, a grant once there is space, chunks, and a receipt.
 
 Until the grant, nothing is read from the stream, and neither while chunks are written to disk. So learners are slowed
-down if there is no space, but never refused.
+down if there is no space, but never refused. If the task has granted the upload in advance, the chunks follow the
+header at once or are attached to it.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Protocol, TypeAlias
 import grpc
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk
+from metisfl.wire.frames import Attached, Chunk, ChunkFrame, FrameError, PackedChunk
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.unsent import FrozenTensors
@@ -114,14 +115,25 @@ class UploadCall:
             async with self._reporting_failures(context):
                 if upload.validation is None:
                     await self._wait_for_space(upload, stream)
-                    await context.write(pb.UploadResponse(grant=pb.Grant(offsets=upload.arriving.offsets)))
-                    await self._receive(upload, stream, messages)
+                    conductor.uploads.end_grant(header.task_id)
+                    rest = await self._grant(upload, stream, first, messages, context)
+                    await self._receive(upload, stream, rest)
                     whole = True
                 outcome, message = await conductor.validator.validate(upload)
                 await context.write(self._receipt(outcome, message))
         finally:
             self._release(upload, stream)
         return whole
+
+    async def _grant(
+        self, upload: Upload, stream: Stream, first: pb.UploadRequest, messages: Messages, context: Context
+    ) -> Messages:
+        """Agree on where the upload starts. Returns its further messages."""
+        if not first.header.granted:
+            await context.write(pb.UploadResponse(grant=pb.Grant(offsets=upload.arriving.offsets)))
+            return messages
+        self._start_again(upload, stream)
+        return Attached(pb.UploadRequest, first.attached) if first.attached else messages
 
     async def _take_frozen(
         self, task: TaskId, tensors: FrozenTensors, stream: Stream, messages: Messages, context: Context

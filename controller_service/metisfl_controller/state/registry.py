@@ -73,6 +73,8 @@ class Learner:
     input_names: InputNames = NO_NAMES
     partial_models: bool = False
     """Whether its release supports unsent tensors."""
+    attachments: bool = False
+    """Whether its release supports models and grants that come with a task."""
 
     def fails(self, why: str) -> None:
         self.message = self.failure = why

@@ -1,9 +1,13 @@
 """Decides which uploads may be received, and whether in memory or in a file. Pure: the time is an argument, and nothing
 is read, written or awaited.
 
-There is a fixed number of *slots* in memory. If none is free, further uploads wait in the order of arrival. Their
-streams are not read, but nothing fails. A slot is freed after its upload has been folded. Slots limit memory, not
-concurrency. So if others are waiting, uploads that would keep their slot for long are moved to a file:
+A few *slots* in memory keep the controller busy on a fast network. If none is free, further uploads wait in the order
+of arrival. Their streams are not read, but nothing fails. A slot is freed after its upload has been folded.
+
+Sites' lines are usually slower than the controller. So whenever it has time left, the number of uploads is doubled
+(`widen`): in *spare* slots as far as the budget allows, and then in files.
+
+If all slots are used and others are waiting, uploads that would keep their slot for long are moved to a file:
 
 - immediately, if their stream broke, or if they are complete and have to wait for others;
 - after a period of observation, if they are slow or receive no data.
@@ -18,6 +22,7 @@ import math
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import islice
 from typing import Generic, TypeAlias, TypeVar
 
 Key = TypeVar("Key", bound=Hashable)
@@ -85,9 +90,10 @@ class Admission(Generic[Key]):
     Small models have thousands of slots, so all of them are only checked a few times per second.
     """
 
-    def __init__(self, slots: int, nbytes: int, received: Callable[[Key], int]) -> None:
+    def __init__(self, slots: int, nbytes: int, received: Callable[[Key], int], spare_slots: int = 0) -> None:
         """`received`: returns how many of an upload's `nbytes` bytes have been received."""
-        self._slots = slots
+        self._usual = slots
+        self._slots = slots + spare_slots
         self._slow_pace = min(nbytes / SLOW_SECONDS, SLOW_BYTES_PER_SECOND)
         self._received = received
         self._waiting: dict[Key, float] = {}
@@ -99,6 +105,8 @@ class Admission(Generic[Key]):
         self._moving: set[Key] = set()
         """These keep their slots until they have been copied."""
         self._in_files: set[Key] = set()
+        self._in_use: set[Key] = set()
+        """Complete uploads that are being checked or folded, in slots or in files."""
         self._crowded_since = -math.inf
         self._judged_at = -math.inf
         self._no_files_until = self._closed_until = -math.inf
@@ -116,13 +124,18 @@ class Admission(Generic[Key]):
         """The upload has been folded, was refused, or has been cancelled. Can be called repeatedly."""
         self._waiting.pop(key, None)
         self._in_files.discard(key)
+        self._in_use.discard(key)
         if key in self._moving:
             self._held[key].gone = True
         elif key in self._held:
             self._free_slot(key)
 
     def set_use(self, key: Key, use: Use, now: float) -> None:
-        """Change the use of an upload. Has no effect for uploads that are being moved or are in files."""
+        """Change the use of an upload. One that is being moved or is in a file stays there."""
+        if use is Use.IN_USE and (key in self._held or key in self._in_files):
+            self._in_use.add(key)
+        else:
+            self._in_use.discard(key)
         held = self._held.get(key)
         if held is None:
             return
@@ -186,13 +199,44 @@ class Admission(Generic[Key]):
 
     def decide(self, now: float) -> list[Decision[Key]]:
         """What to do now. While uploads are waiting, call it at least every `WATCH_SECONDS`."""
-        decisions: list[Decision[Key]] = []
-        while self._waiting and len(self._held) < self._slots and now >= self._closed_until:
-            decisions.append(self._admit(next(iter(self._waiting)), False, now))
-        if self._waiting and now >= self._no_files_until:
+        if self._waiting:
             self._judge(now)
+        # Uploads that keep their slots for long make no work, so others get spare slots instead of waiting for these.
+        decisions = self._admit_to_slots(self._usual - (len(self._held) - len(self._movable)), now)
+        if self._waiting and self._full(now) and now >= self._no_files_until:
             decisions += self._make_room()
             decisions += self._admit_to_files(now)
+        return decisions
+
+    def widen(self, now: float) -> list[Decision[Key]]:
+        """The controller could receive more than it does: admit more uploads to spare slots."""
+        return self._admit_to_slots(self._step, now)
+
+    def wants_files(self, now: float) -> bool:
+        """Whether more uploads can only be admitted to files."""
+        return len(self._waiting) > len(self._moving) and self._full(now) and now >= self._no_files_until
+
+    def widen_in_files(self, now: float, room: int) -> list[Decision[Key]]:
+        """The disk could take more, too, and has `room` for this number of uploads."""
+        if not self.wants_files(now):
+            return []
+        # The first ones get the slots of uploads that are being moved.
+        first = len(self._moving)
+        keys = list(islice(self._waiting, first, first + max(0, min(room, self._step))))
+        return [self._admit(key, True, now) for key in keys]
+
+    @property
+    def _step(self) -> int:
+        """As many uploads as there are, or none if they arrive faster than they are folded."""
+        return 0 if len(self._in_use) >= self._usual else max(self._usual, len(self._held) + len(self._in_files))
+
+    def _full(self, now: float) -> bool:
+        return len(self._held) >= self._slots or now < self._closed_until
+
+    def _admit_to_slots(self, count: int, now: float) -> list[Decision[Key]]:
+        decisions: list[Decision[Key]] = []
+        while self._waiting and len(decisions) < count and not self._full(now):
+            decisions.append(self._admit(next(iter(self._waiting)), False, now))
         return decisions
 
     def _admit(self, key: Key, to_file: bool, now: float) -> Admit[Key]:

@@ -33,6 +33,11 @@ class Download:
         self._chunks = [chunks_of(number, content, packer) for number, content in enumerate(contents)]
         self._retired = False
 
+    @property
+    def nbytes(self) -> int:
+        """Size of the header and the sections, before compression."""
+        return len(self._header) + sum(self._sizes)
+
     def problem(self, offsets: Sequence[int]) -> str | None:
         """Why a download cannot be resumed at these offsets, one for each section, with no offsets meaning 0; None if
         it can."""

@@ -7,18 +7,34 @@ Everything that may wait for a disk, including creating files, runs in the execu
 from __future__ import annotations
 
 import asyncio
+import math
+import shutil
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from pathlib import Path
+from typing import TypeVar
 
 from metisfl.logs import ContextLogger
 from metisfl.wire.layout import Buffer, aligned_zeros
-from metisfl_controller.aggregation.mapped import PREFIX, MappedFile
+from metisfl_controller.aggregation.mapped import PREFIX, WRITTEN_BACK_BYTES, MappedFile
 from metisfl_controller.aggregation.memory import MemoryPlan
-from metisfl_controller.transfers.admission import Admission, Admit, MoveToFile, Use
+from metisfl_controller.transfers.admission import Admission, Admit, Decision, MoveToFile, Use
+from metisfl_controller.transfers.load import LoadMeter
 
-POLL_SECONDS = 0.25
-"""Interval for checking the queue while uploads are waiting and nothing else happens."""
+T = TypeVar("T")
+
+POLL_SECONDS = 0.02
+"""Interval for checking the queue and the controller's load while uploads are waiting."""
+
+FILE_SECONDS = 0.1
+"""How long the disk must have kept up before more uploads are received in files. It takes a round trip until the last
+ones that were admitted write anything."""
+
+WRITERS = 4
+"""Number of threads that write uploads to disk, which is the number of slots for large models."""
+
+UNSYNCED_BYTES = 8 * WRITTEN_BACK_BYTES
+"""How much all files together may have in memory that is not on the disk yet."""
 
 
 class Slot:
@@ -60,7 +76,9 @@ class Slot:
     async def _write_after(self, before: asyncio.Future[None] | None, writing: Callable[[], None]) -> None:
         if before is not None:
             await before
-        await asyncio.get_running_loop().run_in_executor(self._pool.executor, writing)
+        if self.file is not None:
+            self.file.max_unsynced = self._pool.max_unsynced
+        await self._pool.on_disk(writing)
 
     async def settled(self) -> None:
         """Wait until everything has been written. Raises OSError."""
@@ -101,10 +119,17 @@ class StagingPool:
 
     def __init__(self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger) -> None:
         self.plan = plan
-        self.executor = executor
+        self._executor = executor
         self._directory = directory
         self._log = log
-        self._admission: Admission[Slot] = Admission(plan.slots, plan.slot_bytes, lambda slot: slot.received())
+        self._admission: Admission[Slot] = Admission(
+            plan.slots, plan.slot_bytes, lambda slot: slot.received(), plan.spare_slots
+        )
+        self._load = LoadMeter()
+        self._disk_calls = 0
+        """Calls that the executor is running or has queued."""
+        self._files_at = 0.0
+        """When more uploads may be received in files."""
         self._unused: list[Buffer] = []
         self._timer: asyncio.TimerHandle | None = None
         self._blocked = 0
@@ -138,23 +163,62 @@ class StagingPool:
         self._decide()
 
     @property
+    def max_unsynced(self) -> int:
+        """Each file's part of UNSYNCED_BYTES."""
+        return min(WRITTEN_BACK_BYTES, UNSYNCED_BYTES // max(1, self._admission.in_files))
+
+    def on_disk(self, call: Callable[[], T]) -> asyncio.Future[T]:
+        """Run a function that waits for the disk."""
+
+        def ended(_: object) -> None:
+            self._disk_calls -= 1
+
+        self._disk_calls += 1
+        running = asyncio.get_running_loop().run_in_executor(self._executor, call)
+        running.add_done_callback(ended)
+        return running
+
+    @property
     def _now(self) -> float:
         return asyncio.get_running_loop().time()
 
     def _decide(self) -> None:
         while decisions := self._admission.decide(self._now):
-            for decision in decisions:
-                match decision:
-                    case Admit(slot, to_file):
-                        self._admit(slot, to_file)
-                    case MoveToFile(slot):
-                        self._start_moving(slot)
+            self._carry_out(decisions)
         if self._timer is None and self._admission.waiting:
+            self._load.restart()
             self._timer = asyncio.get_running_loop().call_later(POLL_SECONDS, self._on_timer)
 
+    def _carry_out(self, decisions: list[Decision[Slot]]) -> None:
+        for decision in decisions:
+            match decision:
+                case Admit(slot, to_file):
+                    self._admit(slot, to_file)
+                case MoveToFile(slot):
+                    self._start_moving(slot)
+
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer, now = None, self._now
+        if self._disk_calls > WRITERS:
+            self._files_at = max(self._files_at, now + FILE_SECONDS)
+        if self._load.has_time_left():
+            self._carry_out(self._admission.widen(now))
+            if self._admission.wants_files(now) and now >= self._files_at:
+                self._files_at = math.inf
+                self.on_disk(self._files_that_fit).add_done_callback(lambda room: self._widen_in_files(room.result()))
         self._decide()
+
+    def _widen_in_files(self, room: int) -> None:
+        self._files_at = self._now + FILE_SECONDS
+        self._carry_out(self._admission.widen_in_files(self._now, room - self._disk_calls))
+
+    def _files_that_fit(self) -> int:
+        """Files that only make a round faster must leave space for its commit."""
+        try:
+            free = shutil.disk_usage(self._directory).free
+        except OSError:
+            return 0
+        return (free - self.plan.commit_bytes) // max(1, self.plan.slot_bytes)
 
     def _admit(self, slot: Slot, to_file: bool) -> None:
         memory = None if to_file or self.plan.on_disk else self._memory()
@@ -183,10 +247,7 @@ class StagingPool:
                 fail(slot, error)
             self._decide()
 
-        making = asyncio.get_running_loop().run_in_executor(
-            self.executor, MappedFile, self._directory, self.plan.slot_bytes
-        )
-        making.add_done_callback(made)
+        self.on_disk(lambda: MappedFile(self._directory, self.plan.slot_bytes)).add_done_callback(made)
 
     def _reject(self, slot: Slot, error: OSError) -> None:
         if slot.has_left:

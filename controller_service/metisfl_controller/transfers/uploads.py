@@ -19,10 +19,7 @@ from metisfl_controller.aggregation.memory import ModelMemory
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.checks import check_report, declared_sections, declared_unsent_tensors
-from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
-
-WRITERS = 4
-"""Number of threads that write uploads to disk, which is the number of slots for large models."""
+from metisfl_controller.transfers.staging import WRITERS, Slot, StagingPool, remove_left_overs
 
 
 @dataclass(eq=False)
@@ -84,11 +81,25 @@ class Uploads:
         self._executor = ThreadPoolExecutor(WRITERS, thread_name_prefix="staging")
         self._staging: _Staging | None = None
         self._open: dict[TaskId, Upload] = {}
+        self._granted: set[str] = set()
+        """Tasks whose uploads may be sent before they have a slot."""
 
     @property
     def failure(self) -> OSError | None:
         """Set if a full disk prevents all further uploads."""
         return self._staging.pool.failure if self._staging else None
+
+    def grant_in_advance(self, task_id: str, agreed: Sections, model: Layout) -> bool:
+        """Whether the task's upload may be sent without waiting for a slot, because the budget has room for it in
+        gRPC's buffers. If so, call `end_grant` when it has a slot or will not come."""
+        if len(self._granted) >= self._staging_for(agreed, model).pool.plan.advance_grants:
+            return False
+        self._granted.add(task_id)
+        return True
+
+    def end_grant(self, task_id: str) -> None:
+        """Can be called repeatedly, and for tasks without a grant."""
+        self._granted.discard(task_id)
 
     def begin(
         self,
@@ -110,6 +121,8 @@ class Uploads:
         sections = declared_sections(header, agreed)
         unsent = ALL_SENT if agreed else declared_unsent_tensors(header.unsent, sections.model.layout)
         check_report(header.report, task.kind)
+        # A copy, because a part of a message keeps all of it in memory, with its attached chunks.
+        report = pb.TrainingReport.FromString(header.report.SerializeToString())
         if upload is not None and upload.sections.model.layout.digest != sections.model.layout.digest:
             upload.stream = None
             self.drop(upload)
@@ -118,9 +131,9 @@ class Uploads:
             arriving = Reassembly(*sections.sizes)
             staging = self._staging_for(sections, model or sections.model.layout)
             slot = staging.pool.request(lambda: sections.starts[arriving.section] + arriving.offset)
-            upload = Upload(task, sections, arriving, slot, staging.searches, header.report)
+            upload = Upload(task, sections, arriving, slot, staging.searches, report)
             self._open[task] = upload
-        upload.report, upload.unsent, upload.stream = header.report, unsent, stream
+        upload.report, upload.unsent, upload.stream = report, unsent, stream
         upload.slot.set_use(Use.FILLING)
         return upload
 
@@ -173,5 +186,6 @@ class Uploads:
             return before
         # The slots of the previous pool are freed when their uploads end.
         where = "on disk" if plan.on_disk else "in memory"
-        self._log.info("uploads are staged %s", where, extra={"slots": plan.slots, "bytes": plan.slot_bytes})
+        sizes = {"slots": plan.slots, "spare_slots": plan.spare_slots, "bytes": plan.slot_bytes}
+        self._log.info("uploads are staged %s", where, extra=sizes)
         return StagingPool(self._memory.directory, plan, self._executor, self._log)

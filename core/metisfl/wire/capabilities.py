@@ -68,13 +68,19 @@ IDENTITY_KEYS = Capability(
     since="0.2.0",
     meaning="pass on what learners sign with their identity keys",
 )
+ATTACHMENTS = Capability(
+    pb.CAPABILITY_ATTACHMENTS,
+    name="Attachments",
+    since="0.2.0",
+    meaning="transfer a small model in one message",
+)
 TABLES = Capability(
     pb.CAPABILITY_TABLES,
     name="Tables",
     since="0.2.0",
     meaning="read tables by the names of their columns",
 )
-KNOWN = (PROXIMAL_TERM, CONTROL_VARIATES, PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS, TABLES)
+KNOWN = (PROXIMAL_TERM, CONTROL_VARIATES, PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS, ATTACHMENTS, TABLES)
 
 
 @dataclass(frozen=True)

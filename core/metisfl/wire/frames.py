@@ -16,7 +16,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TypeAlias, TypeVar
+from typing import Generic, Self, TypeAlias, TypeVar
 
 import xxhash
 from google.protobuf.message import DecodeError, Message
@@ -147,8 +147,29 @@ def decoder(message: type[M]) -> Callable[[bytes], M | Chunk | FrameError]:
 
 
 def encode(message: Message | bytes) -> bytes:
-    """The serialiser of both streams. Chunks are already bytes, and other messages are protobuf."""
+    """The serialiser of streams with models. Messages with a payload are already bytes, and others are protobuf."""
     return message if isinstance(message, bytes) else message.SerializeToString()
+
+
+def attachment(field: int, messages: Iterable[bytes]) -> list[bytes]:
+    """The pieces to append to a serialised message so that it has these `messages` in a field of type `repeated bytes`.
+    Setting the field in protobuf would copy them twice more."""
+    return [piece for message in messages for piece in (_varint(field << 3 | 2) + _varint(len(message)), message)]
+
+
+class Attached(Generic[M]):
+    """The messages of a transfer that are attached to another message, as if they arrived on a stream."""
+
+    def __init__(self, message: type[M], attached: Iterable[bytes]) -> None:
+        self._messages: Iterator[M | Chunk | FrameError] = map(decoder(message), attached)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> M | Chunk | FrameError:
+        if (message := next(self._messages, None)) is None:
+            raise StopAsyncIteration
+        return message
 
 
 def _read_chunk(wire: memoryview) -> Chunk | None:

@@ -12,6 +12,9 @@ MiB."""
 MAX_MESSAGE_BYTES = 4 << 20
 """Maximum size of a gRPC message that either side accepts. It fits a chunk and a layout with MAX_TENSORS."""
 
+ATTACHED_BYTES = CHUNK_BYTES
+"""A transfer up to this size, with its header, can be attached to one message."""
+
 MAX_TENSORS = 20_000
 MAX_TENSOR_NAME = 512
 MAX_DIMENSIONS = 32

@@ -108,7 +108,7 @@ def _plain(message: Any) -> bytes:
 
 ENROLL = Method("Enroll", False, False, _plain, pb.EnrollRequest.FromString, _plain, pb.EnrollResponse.FromString)
 JOIN = Method("Join", False, False, _plain, pb.JoinRequest.FromString, _plain, pb.JoinResponse.FromString)
-TASKS = Method("Tasks", True, True, _plain, pb.LearnerMessage.FromString, _plain, pb.Task.FromString)
+TASKS = Method("Tasks", True, True, _plain, pb.LearnerMessage.FromString, frames.encode, pb.Task.FromString)
 DOWNLOAD = Method(
     "Download",
     True,

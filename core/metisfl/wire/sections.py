@@ -69,7 +69,12 @@ class Sections:
 
     def announce(self) -> list[model_pb2.Section]:
         """The description of the sections in a transfer's header."""
-        return [encoding.section(name) for name, encoding in self.encodings]
+        return [model_pb2.Section.FromString(section) for section in self._announced]
+
+    @cached_property
+    def _announced(self) -> list[bytes]:
+        # Parsing is much faster than describing each tensor again.
+        return [encoding.section(name).SerializeToString() for name, encoding in self.encodings]
 
     def mismatch(self, announced: Sequence[model_pb2.Section]) -> str | None:
         """How the sections in a header differ from these, apart from their layouts; None if they do not."""

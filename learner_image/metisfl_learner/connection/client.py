@@ -172,18 +172,20 @@ class ControllerClient:
         """Start or resume a download. Also raises TransferError."""
         await self._downloads.transfer(lambda call: transfers.receive(call, lease_id, into))
 
-    async def upload(self, lease_id: str, result: Result, packer: Zstd | None) -> pb.Receipt:
-        """Upload a result, starting where the controller asks for it, after the frozen tensors that belong to it. Also
-        raises TransferError."""
+    async def upload(self, lease_id: str, result: Result, packer: Zstd | None, *, granted: bool = False) -> pb.Receipt:
+        """Upload a result, after the frozen tensors that belong to it. It starts where the controller asks for it, or
+        at once if its task has `granted` it. Also raises TransferError."""
         if result.frozen is not None:
             receipt = await self._send(lease_id, result, result.frozen, None)
             if receipt.outcome not in (pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE):
                 return receipt
-        return await self._send(lease_id, result, result.content, packer)
+        return await self._send(lease_id, result, result.content, packer, granted=granted)
 
-    async def _send(self, lease_id: str, result: Result, content: Content, packer: Zstd | None) -> pb.Receipt:
+    async def _send(
+        self, lease_id: str, result: Result, content: Content, packer: Zstd | None, *, granted: bool = False
+    ) -> pb.Receipt:
         await self._ledger.upload(result, content)
-        first = transfers.header(lease_id, result, content)
+        first = transfers.header(lease_id, result, content, granted=granted)
         return await self._uploads.transfer(lambda call: transfers.send(call, first, content, packer))
 
     async def leave(self, lease_id: str, error: str = "") -> None:

@@ -35,6 +35,11 @@ class PersistentTransfers:
     def __init__(self, client: ControllerClient, lease: Lease) -> None:
         self._client = client
         self._lease = lease
+        self._granted = ""
+
+    def expect(self, task: pb.Task) -> None:
+        """A task starts. It may have granted the upload of its result."""
+        self._granted = task.task_id if task.granted else ""
 
     async def download(self, into: Incoming, log: ContextLogger) -> None:
         """Raises RefusedError."""
@@ -42,8 +47,15 @@ class PersistentTransfers:
 
     async def upload(self, result: Result, packer: Zstd | None, log: ContextLogger) -> pb.Receipt:
         """Raises RefusedError."""
-        what = f"upload of task {result.task_id}"
-        return await self._retry(what, lambda lease_id: self._client.upload(lease_id, result, packer), log)
+
+        def attempt(lease_id: str) -> Awaitable[pb.Receipt]:
+            # Only once. Later attempts ask what has arrived, and whether the controller has room.
+            granted = self._granted == result.task_id
+            if granted:
+                self._granted = ""
+            return self._client.upload(lease_id, result, packer, granted=granted)
+
+        return await self._retry(f"upload of task {result.task_id}", attempt, log)
 
     async def _retry(self, what: str, attempt: Callable[[str], Awaitable[T]], log: ContextLogger) -> T:
         retries = Retries(give_up_after=math.inf)

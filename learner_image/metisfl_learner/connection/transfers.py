@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, BinaryIO, Protocol, TypeVar
 
@@ -13,9 +13,9 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames
 from metisfl.wire.compression import Zstd
-from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk
+from metisfl.wire.frames import Attached, Chunk, ChunkFrame, FrameError, PackedChunk
 from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
-from metisfl.wire.limits import CHUNK_BYTES
+from metisfl.wire.limits import ATTACHED_BYTES, CHUNK_BYTES
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import CONTROL_SECTION, MODEL_SECTION, Sections
 from metisfl.wire.unsent import FrozenSection
@@ -137,6 +137,8 @@ class Download:
             raise TransferError(f"version {self.version} does not have the agreed encoding: {mismatch}")
 
     def _check_layout(self, expected: Layout, announced: model_pb2.Layout) -> None:
+        if expected.is_described_by(announced):
+            return
         try:
             layout = Layout.from_proto(announced)
         except LayoutError as error:
@@ -190,9 +192,18 @@ def fraction_of(incoming: Incoming) -> float:
 async def receive(call: Any, lease_id: str, into: Incoming) -> None:
     """Request and receive the missing data of `into` on a Download stream. Raises AioRpcError or TransferError.
     Received data are kept."""
+    messages = aiter(call)
+    await _begin(call, into.request(lease_id))
+    await _receive(messages, into)
+
+
+async def receive_attached(attached: Iterable[bytes], into: Incoming) -> None:
+    """Receive a download that came with its task. Raises TransferError."""
+    await _receive(Attached(pb.DownloadResponse, attached), into)
+
+
+async def _receive(messages: AsyncIterator[pb.DownloadResponse | Chunk | FrameError], into: Incoming) -> None:
     try:
-        messages: AsyncIterator[pb.DownloadResponse | Chunk | FrameError] = aiter(call)
-        await _begin(call, into.request(lease_id))
         first = await _next(messages, STALL_SECONDS)
         if not isinstance(first, pb.DownloadResponse) or first.WhichOneof("part") != "header":
             raise TransferError(f"a download must begin with its header, not with {_name(first)}")
@@ -209,8 +220,8 @@ async def receive(call: Any, lease_id: str, into: Incoming) -> None:
         raise TransferError(f"the download of {into.what} was interrupted: {error}") from error
 
 
-def header(lease_id: str, result: Result, content: Content) -> pb.UploadRequest:
-    """The first message of an upload of `content`, which belongs to `result`."""
+def header(lease_id: str, result: Result, content: Content, *, granted: bool = False) -> pb.UploadRequest:
+    """The first message of an upload of `content`, which belongs to `result`. `granted`: by its task."""
     return pb.UploadRequest(
         header=pb.UploadHeader(
             lease_id=lease_id,
@@ -220,6 +231,7 @@ def header(lease_id: str, result: Result, content: Content) -> pb.UploadRequest:
             sections=content.sections.announce(),
             report=result.report,
             unsent=result.unsent.to_proto() if result.unsent else None,
+            granted=granted,
         )
     )
 
@@ -228,28 +240,46 @@ async def send(call: Any, first: pb.UploadRequest, content: Content, packer: Zst
     """Send a result on an Upload stream and wait for the receipt. If the receipt arrives early, nothing more is sent.
     Raises AioRpcError or TransferError."""
     replies: AsyncIterator[pb.UploadResponse] = aiter(call)
+    if first.header.granted and first.ByteSize() + sum(content.sections.sizes) <= ATTACHED_BYTES:
+        await _begin(call, await _with_attached(first, content, packer))
+        return _receipt(await _next(replies, GRANT_SECONDS))
     receipt: asyncio.Task[pb.UploadResponse] | None = None
     try:
         await _begin(call, first)
-        reply = await _next(replies, GRANT_SECONDS)
-        if reply.WhichOneof("reply") == "receipt":
-            await _ended(replies)
-            return reply.receipt
-        offsets = _granted(reply, content)
+        offsets = [0] * len(content.buffers)
+        if not first.header.granted:
+            reply = await _next(replies, GRANT_SECONDS)
+            if reply.WhichOneof("reply") == "receipt":
+                await _ended(replies)
+                return reply.receipt
+            offsets = _granted(reply, content)
         # Read while sending, because the receipt may arrive early, and gRPC discards unread messages when a stream
         # ends.
         receipt = asyncio.create_task(_next(replies, None))
         whole = await _send_rest(call, content, packer, offsets, receipt)
-        reply = await _within(RECEIPT_SECONDS, receipt, "no receipt was received")
-        if reply.WhichOneof("reply") != "receipt":
-            raise TransferError("received a second grant instead of the receipt")
+        outcome = _receipt(await _within(RECEIPT_SECONDS, receipt, "no receipt was received"))
         if not whole:
             await _ended(replies)
-        return reply.receipt
+        return outcome
     finally:
         if receipt is not None:
             receipt.cancel()
             await asyncio.gather(receipt, return_exceptions=True)
+
+
+def _receipt(reply: pb.UploadResponse) -> pb.Receipt:
+    if reply.WhichOneof("reply") != "receipt":
+        raise TransferError("received a second grant instead of the receipt")
+    return reply.receipt
+
+
+async def _with_attached(first: pb.UploadRequest, content: Content, packer: Zstd | None) -> bytes:
+    """A whole upload as one message."""
+    messages = [
+        await _chunk(section, 0, buffer.data, packer) for section, buffer in enumerate(content.buffers) if buffer.size
+    ]
+    messages.append(_finish(content).SerializeToString())
+    return b"".join((first.SerializeToString(), *frames.attachment(pb.UploadRequest.ATTACHED_FIELD_NUMBER, messages)))
 
 
 async def _send_rest(
@@ -260,19 +290,24 @@ async def _send_rest(
         for start in range(offset, buffer.size, CHUNK_BYTES):
             if receipt.done():
                 return False
-            block = buffer.data[start : start + CHUNK_BYTES]
-            if packer is None:
-                chunk = frames.encode_chunk(section, start, block)
-            else:
-                # In a thread, because high compression levels take half a second for each block, and heartbeats must
-                # not be delayed.
-                chunk = await asyncio.to_thread(frames.encode_chunk, section, start, block, packer)
-            await _write(call, chunk)
-    await _write(call, pb.UploadRequest(finish=model_pb2.Finish(section_checksums=content.checksums)))
+            await _write(call, await _chunk(section, start, buffer.data[start : start + CHUNK_BYTES], packer))
+    await _write(call, _finish(content))
     return True
 
 
-async def _begin(call: Any, message: pb.UploadRequest | pb.DownloadRequest) -> None:
+async def _chunk(section: int, offset: int, block: memoryview, packer: Zstd | None) -> bytes:
+    if packer is None:
+        return frames.encode_chunk(section, offset, block)
+    # In a thread, because high compression levels take half a second for each block, and heartbeats must not be
+    # delayed.
+    return await asyncio.to_thread(frames.encode_chunk, section, offset, block, packer)
+
+
+def _finish(content: Content) -> pb.UploadRequest:
+    return pb.UploadRequest(finish=model_pb2.Finish(section_checksums=content.checksums))
+
+
+async def _begin(call: Any, message: pb.UploadRequest | pb.DownloadRequest | bytes) -> None:
     """Send the first message of a transfer. Raises StreamEndedError if it could not be sent, because the stream had
     already ended."""
     try:

@@ -11,7 +11,14 @@ from typing import TypeAlias, TypeVar
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
-from metisfl_learner.connection.transfers import Download, FrozenDownload, Incoming, fraction_of
+from metisfl_learner.connection.transfers import (
+    Download,
+    FrozenDownload,
+    Incoming,
+    TransferError,
+    fraction_of,
+    receive_attached,
+)
 from metisfl_learner.learner import Progress
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.privacy.protection import Protection
@@ -50,11 +57,11 @@ class RunningTask:
         """The result must arrive within this time from now."""
         self.progress.deadline = time.monotonic() + seconds - self._upload_seconds
 
-    def reserve_upload_time(self) -> None:
-        """The download is complete. Leave as much time for the upload as it took."""
-        self._upload_seconds = time.monotonic() - self.began_at
+    def reserve_upload_time(self, seconds: float) -> None:
+        """The model has arrived. Leave this much time for the upload."""
+        self._upload_seconds = seconds
         if self.progress.deadline is not None:
-            self.progress.deadline -= self._upload_seconds
+            self.progress.deadline -= seconds
 
     def set_activity(self, activity: pb.Activity.ValueType, fraction: Callable[[], float] = lambda: 0.0) -> None:
         self.activity, self.fraction = activity, fraction
@@ -86,6 +93,8 @@ class TaskHandlers:
         self._share_sums = share_sums
         self._loaded_sha256: str | None = None
         """Checksum of the frozen tensors that have replaced the learner's own."""
+        self._download_seconds = 0.0
+        """How long the last download of a model took."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
             pb.TASK_KIND_INITIALISE: _refuse_as_evaluator if evaluator else self._initialise,
             pb.TASK_KIND_TRAIN: _refuse_as_evaluator if evaluator else self._train,
@@ -95,6 +104,7 @@ class TaskHandlers:
     async def execute(self, running: RunningTask) -> Result | None:
         """Returns the result to upload, if the task has one. Raises LearnerError, RefusedError, PolicyError and
         TaskCancelled."""
+        self._transfers.expect(running.task)
         return await self._handlers[running.task.kind](running)
 
     async def _initialise(self, running: RunningTask) -> Result:
@@ -155,9 +165,16 @@ class TaskHandlers:
     async def _download_model(self, running: RunningTask) -> ReceivedModel:
         await self._ensure_frozen(running)
         download = Download(running.task.model_version, running.prepared.encoder.downloads)
-        await self._download(running, download)
+        attached = await _take_attached(running, download)
+        if not attached:
+            await self._download(running, download)
         received = await self._worker.run(download.received)
-        running.reserve_upload_time()
+        if attached:
+            # The task has been on its way for as long as a download takes, which its deadline does not include.
+            running.reserve_upload_time(2 * self._download_seconds)
+        else:
+            self._download_seconds = time.monotonic() - running.began_at
+            running.reserve_upload_time(self._download_seconds)
         return received
 
     async def _ensure_frozen(self, running: RunningTask) -> None:
@@ -185,6 +202,18 @@ class TaskHandlers:
 
     async def _call(self, running: RunningTask, method: str, call: Callable[[], T]) -> T:
         return await self._worker.run(call, running.prepared.method(method))
+
+
+async def _take_attached(running: RunningTask, into: Download) -> bool:
+    """Whether the whole model came with the task."""
+    if not running.task.download:
+        return False
+    try:
+        await receive_attached(running.task.download, into)
+    except TransferError as error:
+        running.log.warning("the model that came with the task is damaged, and is downloaded instead: %s", error)
+        return False
+    return True
 
 
 async def _refuse_as_evaluator(running: RunningTask) -> None:

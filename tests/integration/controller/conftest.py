@@ -113,6 +113,8 @@ class Player:
     """The control variate that came with it, if any."""
     variate: int = 0
     """The number of this learner's own."""
+    attachments: bool = False
+    """Whether it announces that capability. Its methods download and ask for grants anyway."""
 
     @property
     def id(self) -> str:
@@ -130,7 +132,7 @@ class Player:
             "framework": "numpy",
             "codecs": supported_codecs(),
             "compressions": supported_compressions(),
-            "capabilities": pb.Capability.values(),
+            "capabilities": [n for n in pb.Capability.values() if self.attachments or n != pb.CAPABILITY_ATTACHMENTS],
             **changes,
         }
         response = await rpc.JOIN.stub(self.channel)(pb.JoinRequest(**values), timeout=WAIT_SECONDS)
@@ -394,13 +396,16 @@ def training(served: Callable[..., Any]) -> Any:
     """`async with training(**spec) as (table, players, tasks)`: everybody has its first TRAIN."""
 
     @asynccontextmanager
-    async def run(*names: str, arrays: Any = None, lease_seconds: int = 20, **spec: Any) -> Any:
+    async def run(
+        *names: str, arrays: Any = None, lease_seconds: int = 20, attachments: bool = False, **spec: Any
+    ) -> Any:
         names = names or ("a-0",)
         spec.setdefault("learnerGroups", [{"name": "a", "replicas": len(names)}])
         async with served(lease_seconds=lease_seconds, **spec) as table:
             more = {} if arrays is None else {"arrays": arrays, "frozen": ()}
             players = [table.player(name, **more) for name in names]
             for player in players:
+                player.attachments = attachments
                 await player.enter()
             await players[0].delivers(await players[0].task("INITIALISE"))
             yield table, players, [await player.task("TRAIN") for player in players]

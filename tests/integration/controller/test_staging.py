@@ -19,8 +19,10 @@ from metisfl.wire import frames
 from metisfl.wire.frames import ChunkFrame, FrameError, PackedChunk
 from metisfl.wire.layout import Buffer
 from metisfl.wire.limits import CHUNK_BYTES
+from metisfl_controller.aggregation import memory as planning
 from metisfl_controller.server import upload_call
 from metisfl_controller.transfers import admission
+from metisfl_controller.transfers.load import LoadMeter
 
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
 """Four chunks. Sums and models take 20 MB of a budget, each slot 4 MB."""
@@ -69,6 +71,22 @@ async def test_stalled_uploads_do_not_delay_others(training: Any, budget: str) -
         np.testing.assert_array_equal((await players[0].model(1))["w"], LARGE["w"] + 13.5)
 
 
+@pytest.mark.parametrize("budget", ["200M", ONE_SLOT, ON_DISK])
+async def test_no_upload_waits_for_the_line_of_another(
+    training: Any, budget: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All have begun before any goes on, although none counts as slow."""
+    monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
+    monkeypatch.setattr(planning, "SMALL_BYTES", 0)
+    async with training(*learners(10), arrays=LARGE, controller=memory(budget)) as (_, players, tasks):
+        content = [player.layout.pack({"w": LARGE["w"] + n}) for n, player in enumerate(players)]
+        calls = await asyncio.gather(*map(begun, players, tasks, content))
+        for call, buffer in zip(calls, content, strict=True):
+            assert (await end(call, buffer, CHUNK_BYTES)).outcome == pb.OUTCOME_ACCEPTED
+        await players[0].task("TRAIN")
+        np.testing.assert_array_equal((await players[0].model(1))["w"], LARGE["w"] + 4.5)
+
+
 async def test_a_stalled_upload_goes_on_where_it_was_after_it_lost_its_slot(training: Any) -> None:
     async with training("a-0", "a-1", arrays=LARGE, controller=memory(ONE_SLOT)) as (table, players, tasks):
         buffer = players[0].layout.pack({"w": LARGE["w"] + 2})
@@ -114,11 +132,12 @@ async def test_what_fails_on_an_old_stream_is_not_the_new_ones(training: Any, mo
 
 
 class TestWaiting:
-    """One slot, and nobody is moved out of it."""
+    """One slot of a busy controller, and nobody is moved out of it."""
 
     @pytest.fixture(autouse=True)
     def patience(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
+        monkeypatch.setattr(LoadMeter, "has_time_left", lambda _: False)
 
     async def test_waiting_is_no_stall_and_no_silence(self, training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
         """Longer than a lease, and than a stream may be silent."""

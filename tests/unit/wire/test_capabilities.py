@@ -8,6 +8,7 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import (
+    ATTACHMENTS,
     CONTROL_VARIATES,
     IDENTITY_KEYS,
     KNOWN,
@@ -37,7 +38,8 @@ def test_the_table_covers_what_messages_and_classes_can_name() -> None:
 
 def test_a_side_announces_what_its_release_has_and_what_its_class_says() -> None:
     known = [*KNOWN, TIME_TRAVEL]
-    of_release = [PARTIAL_MODELS.number, SECURE_AGGREGATION.number, IDENTITY_KEYS.number, TABLES.number, 1000]
+    of_release = [each.number for each in (PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS, ATTACHMENTS, TABLES)]
+    of_release.append(1000)
     assert announced(known=known) == of_release
     assert announced([OfClass.CONTROL_VARIATES], known) == [CONTROL_VARIATES.number, *of_release]
 

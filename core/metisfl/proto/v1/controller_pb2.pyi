@@ -39,6 +39,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.secure_aggregation."""
     CAPABILITY_IDENTITY_KEYS: _Capability.ValueType  # 5
     """MaskingKeys.identity."""
+    CAPABILITY_ATTACHMENTS: _Capability.ValueType  # 6
+    """Task.download and Task.granted."""
     CAPABILITY_TABLES: _Capability.ValueType  # 8
     """JoinResponse.table."""
 
@@ -58,6 +60,8 @@ CAPABILITY_SECURE_AGGREGATION: Capability.ValueType  # 4
 """JoinResponse.secure_aggregation."""
 CAPABILITY_IDENTITY_KEYS: Capability.ValueType  # 5
 """MaskingKeys.identity."""
+CAPABILITY_ATTACHMENTS: Capability.ValueType  # 6
+"""Task.download and Task.granted."""
 CAPABILITY_TABLES: Capability.ValueType  # 8
 """JoinResponse.table."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
@@ -1016,6 +1020,8 @@ class Task(_message.Message):
     LOCAL_BASELINE_FIELD_NUMBER: _builtins.int
     CONTINUES_FIELD_NUMBER: _builtins.int
     MASKING_FIELD_NUMBER: _builtins.int
+    DOWNLOAD_FIELD_NUMBER: _builtins.int
+    GRANTED_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1040,6 +1046,8 @@ class Task(_message.Message):
     """TRAIN, with secure aggregation: an earlier task. If the learner has its result or is working on it, that is used
     for this task, with new masks.
     """
+    granted: _builtins.bool
+    """TRAIN: the first attempt to upload the result may set UploadHeader.granted."""
     @_builtins.property
     def training(self) -> Global___Training: ...
     @_builtins.property
@@ -1050,6 +1058,10 @@ class Task(_message.Message):
 
     @_builtins.property
     def masking(self) -> Global___MaskingStep: ...
+    @_builtins.property
+    def download(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """TRAIN: all messages of the model's download, each a serialised DownloadResponse. Only small models are attached."""
+
     def __init__(
         self,
         *,
@@ -1068,10 +1080,12 @@ class Task(_message.Message):
         local_baseline: _builtins.bool = ...,
         continues: _builtins.str = ...,
         masking: Global___MaskingStep | None = ...,
+        download: _abc.Iterable[_builtins.bytes] | None = ...,
+        granted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["masking", b"masking", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "reason", b"reason", "round", b"round", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "reason", b"reason", "round", b"round", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1216,10 +1230,13 @@ class UploadHeader(_message.Message):
     SECTIONS_FIELD_NUMBER: _builtins.int
     REPORT_FIELD_NUMBER: _builtins.int
     UNSENT_FIELD_NUMBER: _builtins.int
+    GRANTED_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     task_id: _builtins.str
     kind: Global___UploadKind.ValueType
     base_version: _builtins.int
+    granted: _builtins.bool
+    """The task has granted this upload. Its chunks follow at once, from the start, and the controller sends no Grant."""
     @_builtins.property
     def sections(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Section]: ...
     @_builtins.property
@@ -1238,10 +1255,11 @@ class UploadHeader(_message.Message):
         sections: _abc.Iterable[_model_pb2.Section] | None = ...,
         report: Global___TrainingReport | None = ...,
         unsent: _model_pb2.UnsentTensors | None = ...,
+        granted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_version", b"base_version", "kind", b"kind", "lease_id", b"lease_id", "report", b"report", "sections", b"sections", "task_id", b"task_id", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_version", b"base_version", "granted", b"granted", "kind", b"kind", "lease_id", b"lease_id", "report", b"report", "sections", b"sections", "task_id", b"task_id", "unsent", b"unsent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1304,22 +1322,28 @@ class UploadRequest(_message.Message):
     HEADER_FIELD_NUMBER: _builtins.int
     FINISH_FIELD_NUMBER: _builtins.int
     CHUNK_FIELD_NUMBER: _builtins.int
+    ATTACHED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def header(self) -> Global___UploadHeader: ...
     @_builtins.property
     def finish(self) -> _model_pb2.Finish: ...
     @_builtins.property
     def chunk(self) -> _model_pb2.Chunk: ...
+    @_builtins.property
+    def attached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """With a header that is `granted`: either nothing, or all chunks and the finish, each a serialised UploadRequest."""
+
     def __init__(
         self,
         *,
         header: Global___UploadHeader | None = ...,
         finish: _model_pb2.Finish | None = ...,
         chunk: _model_pb2.Chunk | None = ...,
+        attached: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "finish", b"finish", "header", b"header", "part", b"part"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chunk", b"chunk", "finish", b"finish", "header", b"header", "part", b"part"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "chunk", b"chunk", "finish", b"finish", "header", b"header", "part", b"part"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_part: _TypeAlias = _typing.Literal["header", "finish", "chunk"]  # noqa: Y015
     _WhichOneofArgType_part: _TypeAlias = _typing.Literal["part", b"part"]  # noqa: Y015

@@ -18,7 +18,15 @@ from metisfl.wire.layout import Layout, aligned_zeros
 from metisfl_controller import memory_limit
 from metisfl_controller.aggregation import mapped
 from metisfl_controller.aggregation.mapped import MappedFile, is_mapped, mapped_zeros, release
-from metisfl_controller.aggregation.memory import MAX_SLOTS, SLOTS, SMALL_BYTES, MemoryPlan, ModelMemory, sums_bytes
+from metisfl_controller.aggregation.memory import (
+    MAX_SLOTS,
+    SLOTS,
+    SMALL_BYTES,
+    STREAM_BYTES,
+    MemoryPlan,
+    ModelMemory,
+    sums_bytes,
+)
 from metisfl_controller.memory_limit import available_memory
 
 MIB = 1 << 20
@@ -67,8 +75,10 @@ def test_what_lies_in_memory_fits_the_budget(parameters: int, budget: int, share
     assert 1 <= found.slots <= max(SLOTS, SMALL_BYTES // upload)
     if found.on_disk:
         assert beside_slots + upload > budget
+        assert (found.spare_slots, found.advance_grants) == (0, 0)
     else:
-        assert beside_slots + found.slots * upload <= budget
+        in_streams = (found.spare_slots + found.advance_grants) * min(2 * layout.nbytes, STREAM_BYTES)
+        assert beside_slots + (found.slots + found.spare_slots) * upload + in_streams <= budget
 
 
 def test_versions_that_are_kept_for_tasks_under_way_take_slots(tmp_path: Path) -> None:

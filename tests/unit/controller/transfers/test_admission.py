@@ -13,6 +13,7 @@ from metisfl_controller.transfers.admission import (
     WATCH_SECONDS,
     Admission,
     Admit,
+    Decision,
     MoveToFile,
     Use,
 )
@@ -26,15 +27,25 @@ class Staging:
     """An admission with its clock. Lines: "a in", "a file" (received in a file), "a out" (to be moved to a file)."""
 
     slots: int = 2
+    spare: int = 0
     now: float = 0.0
     received: dict[str, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.admission: Admission[str] = Admission(self.slots, NBYTES, lambda key: self.received.get(key, 0))
+        self.admission: Admission[str] = Admission(
+            self.slots, NBYTES, lambda key: self.received.get(key, 0), self.spare
+        )
 
     def decide(self) -> list[str]:
+        return self._lines(self.admission.decide(self.now))
+
+    def idle(self, room: int = 1000) -> list[str]:
+        """The controller and its disk have time left."""
+        return self._lines(self.admission.widen(self.now) or self.admission.widen_in_files(self.now, room))
+
+    def _lines(self, decisions: list[Decision[str]]) -> list[str]:
         lines = []
-        for decision in self.admission.decide(self.now):
+        for decision in decisions:
             match decision:
                 case Admit(key, to_file):
                     lines.append(f"{key} {'file' if to_file else 'in'}")
@@ -195,6 +206,52 @@ def test_who_was_kept_out_and_leaves_is_forgotten() -> None:
     assert staging.after(FULL_DISK_SECONDS) == ["b in"]
 
 
+# ---- a controller that has time left
+
+
+def test_uploads_are_doubled_in_memory_and_then_in_files() -> None:
+    staging = Staging(slots=2, spare=3)
+    assert staging.request(*"abcdefghijkl") == ["a in", "b in"]
+    assert staging.idle() == ["c in", "d in"]
+    assert staging.idle() == ["e in"]
+    assert staging.idle() == [f"{key} file" for key in "fghij"]
+    assert staging.idle() == ["k file", "l file"]
+    assert staging.idle() == []
+
+
+def test_a_busy_controller_returns_to_its_usual_slots() -> None:
+    staging = Staging(slots=2, spare=10)
+    staging.request(*"abcde")
+    staging.idle()
+    assert [staging.leave(key) for key in "abc"] == [[], [], ["e in"]]
+
+
+@pytest.mark.parametrize("spare", [0, 10])
+def test_no_more_are_admitted_while_uploads_wait_to_be_folded(spare: int) -> None:
+    staging = Staging(slots=2, spare=spare)
+    staging.request(*"abcde")
+    assert len(staging.idle()) == 2
+    staging.set_use("c", Use.IN_USE)
+    staging.set_use("d", Use.IN_USE)
+    assert staging.idle() == []
+    staging.leave("c")
+    assert len(staging.idle()) == 1
+
+
+@pytest.mark.parametrize(("room", "admitted"), [(-1, []), (0, []), (1, ["c file"])])
+def test_no_more_files_are_made_than_the_disk_has_room_for(room: int, admitted: list[str]) -> None:
+    staging = Staging(slots=2)
+    staging.request(*"abcd")
+    assert staging.idle(room) == admitted
+
+
+def test_spare_slots_are_used_before_an_upload_is_moved() -> None:
+    staging = Staging(slots=1, spare=2)
+    staging.request(*"abcd")
+    assert staging.set_use("a", Use.PARKED) == ["b in"]
+    assert staging.after(WATCH_SECONDS) == ["c in", "a out"]
+
+
 # ---- random histories
 
 
@@ -224,18 +281,24 @@ LEARNERS = st.lists(
 
 @pytest.mark.parametrize("in_order", [False, True])
 @settings(deadline=None)
-@given(learners=LEARNERS, slots=st.integers(1, 5), disk_fails=st.sets(st.integers(0, 40), max_size=10))
+@given(
+    learners=LEARNERS,
+    slots=st.integers(1, 5),
+    spare=st.integers(0, 5),
+    idle_steps=st.sets(st.integers(0, 100)),
+    disk_fails=st.sets(st.integers(0, 40), max_size=10),
+)
 def test_whatever_uploads_do_all_come_in_and_all_slots_are_freed(
-    in_order: bool, learners: list[Learner], slots: int, disk_fails: set[int]
+    in_order: bool, learners: list[Learner], slots: int, spare: int, idle_steps: set[int], disk_fails: set[int]
 ) -> None:
     """`in_order`: as in deterministic mode, a complete upload is folded only after all that come before it."""
-    admission: Admission[int] = Admission(slots, NBYTES, lambda number: learners[number].received)
+    admission: Admission[int] = Admission(slots, NBYTES, lambda number: learners[number].received, spare)
     moving: list[int] = []
     files = 0
 
-    def act(now: float) -> None:
+    def act(now: float, idle: bool = False) -> None:
         nonlocal files
-        for decision in admission.decide(now):
+        for decision in (admission.widen(now) + admission.widen_in_files(now, 3)) if idle else admission.decide(now):
             files += isinstance(decision, MoveToFile) or decision.to_file
             match decision:
                 case MoveToFile(number) if files in disk_fails:
@@ -247,7 +310,7 @@ def test_whatever_uploads_do_all_come_in_and_all_slots_are_freed(
                 case Admit(number, _):
                     assert learners[number].state == "waiting"
                     learners[number].state = "filling"
-        assert admission.in_slots <= slots
+        assert admission.in_slots <= slots + spare
 
     def fold(number: int) -> None:
         admission.set_use(number, Use.IN_USE, now)
@@ -260,6 +323,7 @@ def test_whatever_uploads_do_all_come_in_and_all_slots_are_freed(
         for number in moving:
             admission.moved(number)
         moving.clear()
+        act(now, idle=step in idle_steps)
         for number, learner in enumerate(learners):
             if learner.state == "outside" and now >= learner.starts_at:
                 learner.state = "waiting"

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import itertools
 import os
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -18,6 +20,7 @@ from metisfl_controller.aggregation.mapped import MappedFile, is_mapped
 from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.admission import Use
+from metisfl_controller.transfers.load import LoadMeter
 from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
 from tests.waiting import until
 
@@ -28,11 +31,12 @@ MakePool = Callable[..., StagingPool]
 
 
 @pytest.fixture
-def make_pool(tmp_path: Path) -> Iterator[MakePool]:
+def make_pool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[MakePool]:
     with ThreadPoolExecutor(2) as executor:
 
-        def make(slots: int = 1, on_disk: bool = False) -> StagingPool:
-            plan = MemoryPlan(NBYTES, slots, on_disk)
+        def make(slots: int = 1, on_disk: bool = False, idle: bool = False, **more: int) -> StagingPool:
+            monkeypatch.setattr(LoadMeter, "has_time_left", lambda _: idle)
+            plan = MemoryPlan(NBYTES, slots, on_disk, **more)
             return StagingPool(tmp_path, plan, executor, logger("test"))
 
         yield make
@@ -101,6 +105,46 @@ async def test_no_two_slots_in_use_share_bytes(make_pool: MakePool) -> None:
         for number, slot in enumerate(slots):
             assert (slot.buffer == number).all()
             slot.leave()
+
+
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No upload counts as slow."""
+    monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
+
+
+async def test_an_idle_controller_admits_all_uploads_within_its_budget(make_pool: MakePool, patient: None) -> None:
+    pool = make_pool(slots=2, spare_slots=5, idle=True)
+    slots = [request(pool) for _ in range(12)]
+    for slot in slots:
+        await admitted(slot)
+    assert [slot.in_memory for slot in slots] == [True] * 7 + [False] * 5
+    for slot in slots:
+        slot.leave()
+
+
+async def test_files_leave_the_disk_space_that_a_commit_needs(
+    make_pool: MakePool, patient: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    checks, really = [], staging.shutil.disk_usage
+    monkeypatch.setattr(staging.shutil, "disk_usage", lambda path: checks.append(path) or really(path))
+    pool = make_pool(idle=True, commit_bytes=1 << 62)
+    first, second = request(pool), request(pool)
+    await until(lambda: len(checks) > 1, WAIT_SECONDS)
+    assert not second.admitted.done()
+    first.leave()
+    assert second.in_memory
+
+
+@pytest.mark.parametrize(("clocks", "idle"), [((1, 0.1, 0.2), True), ((1, 0.5, 0.5), False), ((1, 0.1, 1000), False)])
+def test_the_controller_is_busy_if_its_event_loop_or_its_processors_are(
+    monkeypatch: pytest.MonkeyPatch, clocks: tuple[float, ...], idle: bool
+) -> None:
+    meter = LoadMeter()
+    with monkeypatch.context() as later:
+        for name, passed in zip(("monotonic", "thread_time", "process_time"), clocks, strict=True):
+            later.setattr(time, name, itertools.repeat(getattr(time, name)() + passed).__next__)
+        assert meter.has_time_left() is idle
 
 
 async def test_who_stops_waiting_is_not_let_in(make_pool: MakePool) -> None:

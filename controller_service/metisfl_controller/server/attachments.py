@@ -1,0 +1,53 @@
+"""Adds to a training task what the learner would otherwise have to ask for: a small model, and the grant for its
+upload. Each saves a round trip, and the messages that it takes."""
+
+from __future__ import annotations
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire import frames
+from metisfl.wire.limits import ATTACHED_BYTES
+from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.transfers.downloads import RetiredError
+
+
+class Attachments:
+    """For one Tasks stream of a learner with capability Attachments. Call `end_grant` when the stream ends."""
+
+    def __init__(self, conductor: Conductor) -> None:
+        self._conductor = conductor
+        self._granted = ""
+        """The last task with a grant."""
+        self._has_downloaded = False
+
+    async def add_to(self, task: pb.Task) -> pb.Task | bytes:
+        """The message to send for a task."""
+        discarded = task.kind == pb.TASK_KIND_DISCARD and task.task_id == self._granted
+        if discarded or task.kind in (pb.TASK_KIND_TRAIN, pb.TASK_KIND_WAIT):
+            self.end_grant()
+        if task.kind != pb.TASK_KIND_TRAIN:
+            return task
+        task.granted = self._grant(task.task_id)
+        # The learner downloads its first model, and so measures how much of a deadline its line takes.
+        measured, self._has_downloaded = self._has_downloaded, True
+        # The memory for the attached model is that of the grant, which is not used until the model has arrived.
+        return await self._with_model(task) if task.granted and measured and not task.continues else task
+
+    def end_grant(self) -> None:
+        self._conductor.uploads.end_grant(self._granted)
+
+    def _grant(self, task_id: str) -> bool:
+        committed = self._conductor.committed
+        assert committed.uploads is not None
+        assert committed.layout is not None
+        self._granted = task_id
+        return self._conductor.uploads.grant_in_advance(task_id, committed.uploads, committed.layout)
+
+    async def _with_model(self, task: pb.Task) -> pb.Task | bytes:
+        model = self._conductor.served.newest
+        if model is None or model.version != task.model_version or model.nbytes > ATTACHED_BYTES:
+            return task
+        try:
+            messages = [frames.encode(message) async for message in model.stream((), self._conductor.metrics.sent)]
+        except RetiredError:
+            return task
+        return b"".join((task.SerializeToString(), *frames.attachment(pb.Task.DOWNLOAD_FIELD_NUMBER, messages)))
