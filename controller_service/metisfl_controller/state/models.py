@@ -9,7 +9,8 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from io import BufferedReader
 from pathlib import Path
@@ -22,7 +23,7 @@ from metisfl.host.durability import make_directory, sync
 from metisfl.host.platforms import sync_data
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import Location, content, pieces, read_header
-from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, mapped_file, release
+from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, is_mapped, mapped_file, release
 
 Allocate: TypeAlias = Callable[[int], Buffer]
 """Allocates a zeroed, aligned buffer with this number of bytes."""
@@ -32,6 +33,9 @@ _UNFINISHED = re.compile(r"(v[0-9-]+(-rule)?|frozen)\.tmp")
 
 _LARGE_BYTES = 256 << 20
 """Larger files are synced while they are written, because dirty pages could fill a container's memory."""
+
+_HASHED_BESIDE_BYTES = 1 << 20
+"""From this size on, a second thread computes the checksum while the file is written and synced."""
 
 
 def write_model(path: Path, layout: Layout, model: Buffer, metadata: dict[str, str]) -> tuple[str, int]:
@@ -43,12 +47,35 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
     """The same for contiguous arrays of any dtype that models can have."""
     make_directory(path.parent)
     unfinished = path.with_suffix(".tmp")
-    digest, size, synced = hashlib.sha256(), 0, 0
-    large = sum(tensor.nbytes for tensor in tensors.values()) > _LARGE_BYTES
-    with unfinished.open("wb") as file:
-        for piece in content(tensors, metadata):
+    nbytes = sum(tensor.nbytes for tensor in tensors.values())
+    with ThreadPoolExecutor(1, thread_name_prefix="hashing") as thread:
+        digest, pieces_of_file = hashlib.sha256(), content(tensors, metadata)
+        hashing = None
+        # Mapped files would be read from disk twice.
+        if nbytes >= _HASHED_BESIDE_BYTES and not any(map(is_mapped, tensors.values())):
+            hashing = thread.submit(list, _hashed(digest.update, content(tensors, metadata)))
+        else:
+            pieces_of_file = _hashed(digest.update, pieces_of_file)
+        size = _write(unfinished, pieces_of_file, large=nbytes > _LARGE_BYTES)
+        unfinished.replace(path)
+        sync(path.parent)
+        if hashing is not None:
+            hashing.result()
+    return digest.hexdigest(), size
+
+
+def _hashed(update: Callable[[memoryview], None], content: Iterable[Buffer]) -> Iterator[Buffer]:
+    for piece in content:
+        update(piece.data)
+        yield piece
+
+
+def _write(path: Path, content: Iterable[Buffer], *, large: bool) -> int:
+    """Write a file and sync it. Returns its size."""
+    size = synced = 0
+    with path.open("wb") as file:
+        for piece in content:
             file.write(piece.data)
-            digest.update(piece.data)
             release(piece, written=False)
             size += piece.size
             if large and size - synced >= WRITTEN_BACK_BYTES:
@@ -57,9 +84,7 @@ def write_tensors(path: Path, tensors: Mapping[str, NDArray[Any]], metadata: dic
                 synced = size
         file.flush()
         os.fsync(file.fileno())
-    unfinished.replace(path)
-    sync(path.parent)
-    return digest.hexdigest(), size
+    return size
 
 
 def remove_unfinished(directory: Path) -> None:

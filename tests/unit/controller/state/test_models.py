@@ -54,6 +54,15 @@ def test_the_library_reads_what_was_written(
     assert read_model(path, layout, sha256).tobytes() == layout.pack(arrays).tobytes()
 
 
+@pytest.mark.parametrize("in_file", [False, True])
+def test_the_checksum_of_a_large_model_is_that_of_its_file(tmp_path: Path, in_file: bool) -> None:
+    arrays = arrays_of([("uint8", (3_000_001,)), ("float32", (500_000,))])
+    layout, path = Layout.of(arrays), tmp_path / "v.safetensors"
+    model = layout.pack(arrays, mapped_zeros(tmp_path, layout.nbytes) if in_file else None)
+    assert write_model(path, layout, model, {}) == (hashlib.sha256(path.read_bytes()).hexdigest(), path.stat().st_size)
+    np.testing.assert_equal(load_file(path), arrays)
+
+
 def test_bfloat16_is_what_torch_reads(tmp_path: Path) -> None:
     values = np.array([1.5, -2.0, 3.0e38, 2.0**-130], ml_dtypes.bfloat16)
     layout = Layout.of({"w": values, "scalar": values[0]})
