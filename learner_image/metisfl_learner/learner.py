@@ -368,6 +368,11 @@ class Learner(ABC):
         seconds, so that a cancelled task ends early.
         """
 
+    def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        """`train` for a caller that copies the result before it calls anything else. Override it to return views of the
+        model's own memory."""
+        return self.train(weights, task)
+
     @abstractmethod
     def evaluate(self, weights: Weights) -> Evaluation:
         """Evaluate the given model on this learner's held-out data. `weights` are read-only."""

@@ -288,7 +288,7 @@ def train(
     if control is not None:
         training = replace(training, correction=control.correction(received.variate))
     started = clock()
-    outcome = _call("train()", lambda: prepared.learner.train(prepared.weights(model), training))
+    outcome = _call("train()", lambda: prepared.learner.train_without_copy(prepared.weights(model), training))
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started)
     trained = prepared.pack("train()", outcome.weights)

@@ -148,6 +148,13 @@ class TorchLearner(ModuleLearner):
             epochs=self._train.passes(task),
         )
 
+    def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        # A subclass's own `train` may keep or change the result, or read the gradients.
+        if getattr(self.train, "__func__", None) is not TorchLearner.train:
+            return self.train(weights, task)
+        with self._lending_weights():
+            return self.train(weights, task)
+
     def evaluate(self, weights: Weights) -> Evaluation:
         self._set_mode(training=False)
         examples, means, collected = 0, Means(), Collected(self._metrics, self.context.logger)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from types import SimpleNamespace
 from typing import Any
 
 import ml_dtypes
@@ -27,7 +28,8 @@ def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
 
 def load(module: nn.Module, weights: Weights) -> None:
     """Copy arrays into the module, wherever that is. Tensors without an array stay as they are."""
-    module.load_state_dict({name: _tensor(array) for name, array in weights.items()}, strict=False)
+    prepare = _writable if all(map(_only_copies, module.modules())) else np.copy
+    module.load_state_dict({name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}, strict=False)
 
 
 def not_trainable(module: nn.Module) -> list[str]:
@@ -49,11 +51,28 @@ def tied_names(module: nn.Module) -> dict[str, str]:
     return tied
 
 
+def _only_copies(module: nn.Module) -> bool:
+    """Whether it loads its state with PyTorch's own code. Other code might keep or change the tensors that it gets."""
+    methods = (getattr(module, name) for name in ("load_state_dict", "_load_from_state_dict", "set_extra_state"))
+    hooks = getattr(module, "_load_state_dict_pre_hooks", True)
+    return not hooks and all(getattr(method, "__module__", "").startswith("torch.nn.modules.") for method in methods)
+
+
+def _writable(array: Any) -> Any:
+    """The same memory, for code that only reads it. The arrays are read-only, which a tensor cannot be."""
+    if not array.flags.c_contiguous or not array.size:
+        return array.copy()
+    content = array.reshape(-1).view(np.uint8)
+    interface = {**content.__array_interface__, "data": (content.ctypes.data, False)}
+    return (
+        np.asarray(SimpleNamespace(__array_interface__=interface, owner=array)).view(array.dtype).reshape(array.shape)
+    )
+
+
 def _tensor(array: Any) -> Tensor:
-    # torch.tensor copies: the arrays are read-only, which a tensor cannot be.
     if array.dtype == ml_dtypes.bfloat16:
-        return torch.tensor(array.view(np.int16)).view(torch.bfloat16)
-    return torch.tensor(array)
+        return torch.from_numpy(array.view(np.int16)).view(torch.bfloat16)
+    return torch.from_numpy(array)
 
 
 def _array(name: str, value: object) -> Any:
