@@ -1,7 +1,7 @@
 """The controller beside MetisFL 1.0, Flower and NVIDIA FLARE, at the same work on the same machine.
 
 `python -m benchmarks.compare` installs the others into environments of their own, measures all of them, and writes
-benchmarks/results/compare-aggregate.json and compare-round.json. Modules of `systems` that measure another system run
+a file benchmarks/results/compare-PART.json for each part. Modules of `systems` that measure another system run
 in its environment, so they and what they import (`work`, `arrays`) need NumPy and that system only. Of MetisFL 1.0
 only the controller does: its learners speak through this project's client.
 """

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.compare.children import CompareError, stop
+from benchmarks.compare.isolation import in_namespace, offline_settings
 from benchmarks.compare.plan import Setup
 from benchmarks.compare.work import Work
 
@@ -86,14 +87,24 @@ def versions(python: Path, *packages: str) -> dict[str, str | None]:
 
 
 def measure(python: Path, mode: str, setup: Setup, work: Work) -> list[dict[str, Any]]:
-    """Results of a system's own process: `mode` is aggregate or round. Raises CompareError."""
+    """Results of a system's own process: `mode` is a part, such as round. Raises CompareError."""
     options = setup.options
     if setup.system == "metisfl_cpp":
         # Its learners speak through this project's client; only its controller needs the other interpreter.
         python, options = Path(sys.executable), (str(python),)
+    if mode == "lines":
+        # The relay is this project's.
+        options = (sys.executable,)
     command = [str(python), "-m", f"benchmarks.compare.systems.{setup.system}", mode, work.to_json(), *options]
     path = [str(SHORT_WAITS)] * setup.short_waits + [str(ROOT)]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
+    if setup.system not in PEERS:
+        return _results(command, environment, work)
+    with offline_settings() as settings:
+        return _results(in_namespace(*command), environment | settings, work)
+
+
+def _results(command: list[str], environment: dict[str, str], work: Work) -> list[dict[str, Any]]:
     with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True) as process:
         try:
             output, _ = process.communicate(timeout=work.seconds + SPARE_SECONDS)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from benchmarks.compare.work import Work
+from benchmarks.suite.plan import LINES as OWN_LINES
 from metisfl_bench.layouts import LAYOUTS
 
 SYSTEMS = {
@@ -14,7 +15,7 @@ SYSTEMS = {
     "flower": "Flower",
     "nvflare": "NVIDIA FLARE",
 }
-PARTS = ("aggregate", "rules", "round")
+PARTS = ("aggregate", "rules", "round", "lines")
 
 
 @dataclass(frozen=True)
@@ -45,6 +46,9 @@ ROUNDS = (
     Setup("nvflare", "the same, pauses cut to 0.1 s", short_waits=True, most_learners=25),
 )
 
+LINES = (Setup("flower", "SuperLink, a SuperNode per learner", most_learners=10),)
+"""This project's side is `metisfl bench lines`, in the suite."""
+
 AGGREGATION_SIZES = ((25, 10_000_000), (25, 1_000_000), (10, 1_000_000))
 RULES_SIZE = (25, 1_000_000)
 ROUND_SIZES = ((10, 100_000), (10, 1_000_000), (25, 1_000_000), (100, 1_000_000), (10, 10_000_000))
@@ -68,6 +72,17 @@ def rules(repetitions: int, quick: bool) -> list[Work]:
 
 def rounds(repetitions: int, quick: bool) -> list[Work]:
     return [_work(size, ROUND_LAYOUT, repetitions) for size in ((QUICK_SIZE,) if quick else ROUND_SIZES)]
+
+
+def lines(repetitions: int, quick: bool) -> list[Work]:
+    """The suite's rows that other systems can do, too: equal lines, without masks."""
+    if quick:
+        return [replace(_work(QUICK_SIZE, ROUND_LAYOUT, repetitions), mbit=100, rtt_ms=20)]
+    return [
+        replace(_work((row.sites, row.parameters), ROUND_LAYOUT, repetitions), mbit=row.mbit[0], rtt_ms=row.rtt_ms)
+        for row in OWN_LINES
+        if row.comparable
+    ]
 
 
 def _work(size: tuple[int, int], layout: str, repetitions: int) -> Work:

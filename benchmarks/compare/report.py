@@ -54,6 +54,12 @@ def rounds(results: Path, images: Path) -> str:
     return "\n".join(_rounds(found, plots.rounds(found, images), images)) if found else _NOT_MEASURED
 
 
+def about_lines(results: Path) -> str:
+    """How the other systems were measured behind lines."""
+    found = _read(results, "lines")
+    return "\n".join(_about(found)) if found else _NOT_MEASURED
+
+
 def _read(results: Path, part: str) -> Results | None:
     path = file_of(results, part)
     return Results.read(path) if path.exists() else None

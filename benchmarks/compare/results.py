@@ -34,5 +34,5 @@ class Results:
 
 
 def file_of(folder: Path, part: str) -> Path:
-    """Where the results of a part are: `aggregate`, `rules` or `round`."""
+    """Where the results of a part are: `aggregate`, `rules`, `round` or `lines`."""
     return folder / f"compare-{part}.json"

@@ -10,7 +10,7 @@ import numpy as np
 
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.environments import NoInterpreterError, measure, python_of, versions
-from benchmarks.compare.plan import AGGREGATIONS, ROUNDS, RULES, SYSTEMS, Setup
+from benchmarks.compare.plan import AGGREGATIONS, LINES, ROUNDS, RULES, SYSTEMS, Setup
 from benchmarks.compare.results import Results
 from benchmarks.compare.work import Work
 from metisfl_bench.machine import machine
@@ -59,6 +59,9 @@ class Comparison:
     def round(self, works: Sequence[Work], path: Path) -> Results:
         return self._run("round", ROUNDS, works, path)
 
+    def lines(self, works: Sequence[Work], path: Path) -> Results:
+        return self._run("lines", LINES, works, path)
+
     def _run(self, mode: str, setups: Sequence[Setup], works: Sequence[Work], path: Path) -> Results:
         found = {system: versions(python, *PACKAGES[system]) for system, python in self._pythons.items()}
         about = machine()
@@ -82,6 +85,8 @@ class Comparison:
             "layout": work.layout,
             "model_bytes": work.model_bytes,
         }
+        if work.mbit:
+            about |= {"mbit": work.mbit, "rtt_ms": work.rtt_ms}
         try:
             measured = self._measured(mode, setup, work)
         except CompareError as error:

@@ -15,6 +15,7 @@ from metisfl.tls.authority import new_key
 from metisfl.tls.names import server_name
 from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE, KeyPair, key_pem
 from metisfl.tls.requests import make_request
+from metisfl.variables import ControllerVariable
 from metisfl.wire import rpc
 
 UID = "00000000-0000-4000-8000-00000000be4c"
@@ -28,6 +29,11 @@ def prepared(directory: Path, group: str) -> CertificateFolder:
     folder = CertificateFolder(directory / "tls")
     folder.prepare(UID, [group], datetime.now(UTC))
     return folder
+
+
+def environment(certificates: CertificateFolder) -> dict[str, str]:
+    """The variables of a controller with these certificates."""
+    return {ControllerVariable.TLS_DIR: str(certificates.controller), ControllerVariable.FEDERATION_UID: UID}
 
 
 async def enrolled_channel(address: str, folder: Path, ordinal: int, options: Options) -> grpc.aio.Channel:

@@ -16,7 +16,7 @@ from rich.table import Table
 
 from metisfl.spec.fields import quantity_bytes
 from metisfl.wire.codecs import Codec
-from metisfl_bench import fanin, privacy, rounds
+from metisfl_bench import fanin, lines, privacy, rounds
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.machine import machine
 from metisfl_bench.processes import BenchError
@@ -90,6 +90,39 @@ _memory_budget = click.option(
 _memory_limit = click.option(
     "--memory-limit", metavar="QUANTITY", help="Run the controller in a cgroup with this memory limit. Requires root."
 )
+
+
+@benchmarks.command("lines", short_help="Measure rounds in which each site has its own line.")
+@click.option("--sites", type=click.IntRange(1, 1000), default=4, show_default=True, help="Number of sites.")
+@click.option("--parameters", type=click.IntRange(1), default=10_000_000, show_default=True,
+              help="Number of parameters of the model.")  # fmt: skip
+@click.option("--mbit", type=click.FloatRange(1, 100_000), multiple=True, default=[100.0], show_default=True,
+              help="Mbit/s of a line in each direction. If repeated, the sites get these rates in turn.")  # fmt: skip
+@click.option("--rtt", type=click.FloatRange(0, 2000), default=60, show_default=True,
+              help="Time of a round trip in milliseconds.")  # fmt: skip
+@click.option("--rounds", "rounds_", type=click.IntRange(1), default=3, show_default=True,
+              help="Number of timed rounds.")  # fmt: skip
+@click.option("--masked", is_flag=True, help="Use secure aggregation.")
+@_memory_budget
+@click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object on the last line.")
+def lines_command(
+    sites: int,
+    parameters: int,
+    mbit: tuple[float, ...],
+    rtt: float,
+    rounds_: int,
+    masked: bool,
+    memory_budget: str | None,
+    as_json: bool,
+) -> None:
+    """Measure rounds in which each site has its own line, relative to what the slowest line allows.
+
+    Controller and learners run as they are deployed: with mutual TLS, evaluation, and every version on disk. A relay on
+    loopback limits and delays each site's connection. The sites do not train. The limit is the time for one download,
+    one upload and two round trips.
+    """
+    of_run = lines.LinesBench(sites, parameters, mbit, rtt, rounds=rounds_, masked=masked, memory_budget=memory_budget)
+    _report("lines", as_json, lambda: lines.run(of_run, _tell))
 
 
 @benchmarks.command("round", short_help="Measure whole rounds of a controller.")

@@ -104,6 +104,8 @@ class Setup:
     memory_budget: str | None = None
     threads: int | None = None
     checkpoint: bool = False
+    evaluation: bool = False
+    """Of every version. Otherwise, a round is training only."""
     group: str = "load"
     min_learners: int | None = None
     quorum_percent: int | None = None
@@ -127,8 +129,7 @@ class Setup:
             "metadata": {"name": "bench"},
             "spec": {
                 "learner": {"entrypoint": "metisfl_bench.load:LoadLearner"},
-                # Training only: what is not asked for is no part of the round.
-                "evaluation": {"everyRounds": 1_000_000},
+                "evaluation": {"everyRounds": 1 if self.evaluation else 1_000_000},
                 "protocol": {"type": "Synchronous", "synchronous": rounds},
                 "selection": {"minLearners": self.min_learners or self.learners},
                 "transport": transport,

@@ -13,9 +13,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from metisfl.variables import ControllerVariable
 from metisfl.wire.codecs import Codec, Encoding
-from metisfl_bench.certificates import UID, prepared
+from metisfl_bench.certificates import environment, prepared
 from metisfl_bench.isolation import memory_cgroup, network
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP, Load
@@ -68,7 +67,7 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
             "round_seconds_median": seconds,
             "round_seconds_min": min(timed),
             "round_seconds": timed,
-            "phase_seconds": _phases(measured.documents[1:]),
+            "phase_seconds": phases(measured.documents[1:]),
             "kernel_seconds_mean": measured.kernel_seconds / len(measured.documents),
             "bytes_moved": bytes_moved,
             "bytes_per_second": bytes_moved / seconds,
@@ -121,9 +120,7 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
         memory_budget=bench.memory_budget,
         checkpoint=bench.checkpoint,
         tls=bench.tls,
-        environment={ControllerVariable.TLS_DIR: str(certificates.controller), ControllerVariable.FEDERATION_UID: UID}
-        if certificates
-        else {},
+        environment=environment(certificates) if certificates else {},
     )
     tls_dir = str(certificates.learners(GROUP)) if certificates else None
     with contextlib.ExitStack() as stack:
@@ -136,7 +133,7 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
             stack.enter_context(process(["-m", "metisfl_bench.load", load.to_json()], directory))
             for load in _loads(bench, running.grpc, tls_dir)
         ]
-        anonymous = _wait(bench, running, loads, tell)
+        anonymous = wait_for_rounds(running, loads, setup.rounds, bench.timeout_seconds, tell)
         documents = running.rounds()
         state = running.get("/v1/federation")["state"]
         if len(documents) != setup.rounds:
@@ -156,20 +153,20 @@ def _loads(bench: RoundBench, address: str, tls_dir: str | None) -> list[Load]:
     return [load(0, bench.learners)]
 
 
-def _wait(bench: RoundBench, running: Controller, loads: list[Process], tell: Progress) -> int:
+def wait_for_rounds(running: Controller, loads: list[Process], rounds: int, seconds: float, tell: Progress) -> int:
     """Until all rounds are done and the loads have ended. Returns the most anonymous memory that was seen."""
-    deadline, told, anonymous = time.monotonic() + bench.timeout_seconds, -1, running.memory("RssAnon")
+    deadline, told, anonymous = time.monotonic() + seconds, -1, running.memory("RssAnon")
     while any(load.popen.poll() is None for load in loads):
         for load in loads:
             load.check()
         if time.monotonic() > deadline:
-            raise BenchError(f"the rounds took longer than {bench.timeout_seconds:g} s")
+            raise BenchError(f"the rounds took longer than {seconds:g} s")
         committed = running.get("/v1/federation")["committedRounds"]
         if committed != told:
-            tell(f"round {committed} of {bench.rounds + 1}")
+            tell(f"round {committed} of {rounds}")
             told = committed
         with contextlib.suppress(BenchError):
-            loads[0].wait(POLL_SECONDS)
+            next((load for load in loads if load.popen.poll() is None), loads[0]).wait(POLL_SECONDS)
         anonymous = max(anonymous, running.memory("RssAnon"))
     for load in loads:
         load.check()
@@ -184,7 +181,7 @@ def cycles(documents: list[dict[str, Any]]) -> list[float]:
     return [(after - before).total_seconds() for before, after in itertools.pairwise(starts)]
 
 
-def _phases(documents: list[dict[str, Any]]) -> dict[str, float]:
+def phases(documents: list[dict[str, Any]]) -> dict[str, float]:
     """Medians of what the controller tells of each round."""
     names = documents[-1]["phaseSeconds"]
     return {name: statistics.median(document["phaseSeconds"][name] for document in documents) for name in names}

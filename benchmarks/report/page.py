@@ -7,7 +7,7 @@ from pathlib import Path
 import jinja2
 
 from benchmarks.compare import report as comparison
-from benchmarks.report import plots, tables, targets
+from benchmarks.report import plots, tables
 
 TEMPLATE = Path(__file__).with_name("template.md.j2")
 
@@ -23,7 +23,8 @@ def render(results: Path, images: Path) -> str:
     environment = jinja2.Environment(undefined=jinja2.StrictUndefined, keep_trailing_newline=True, autoescape=False)
     template = environment.from_string(TEMPLATE.read_text())
     return template.render(
-        targets=targets.table(results),
+        lines=tables.lines(results),
+        systems_lines=comparison.about_lines(results),
         machines=tables.machines(results),
         commands=tables.commands(),
         aggregate=tables.aggregate(results),

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from benchmarks.compare.results import Results, file_of
 from benchmarks.report import earlier, words
 from benchmarks.report.words import MISSING
 from benchmarks.suite import plan
@@ -24,6 +25,36 @@ SETUPS = {
     "skewed16": "layout skewed16",
     "housing": "layout housing",
 }
+
+
+def lines(results: Path) -> str:
+    head = ["Sites × parameters", "Line", "Round", "Limit", "Ratio", "Flower", "Its ratio"]
+    rows = []
+    for row in plan.LINES:
+
+        def cells(result: Result, row: plan.Lines = row) -> list[str]:
+            limit, flower = result["limit_seconds"], _flower_seconds(results, row)
+            return [
+                words.seconds(result["round_seconds_median"]),
+                words.seconds(limit),
+                f"{result['ratio']:.2f}",
+                _optional_seconds(flower),
+                MISSING if flower is None else f"{flower / limit:.2f}",
+            ]
+
+        size = f"{row.sites} × {words.count(row.parameters)}" + (", masked" if row.masked else "")
+        line = f"{' / '.join(f'{mbit:,}' for mbit in row.mbit)} Mbit/s, {row.rtt_ms} ms"
+        rows.append(_row([size, line], read(results, row.name), cells, len(head)))
+    return words.table(head, rows, left=2)
+
+
+def _flower_seconds(results: Path, row: plan.Lines) -> float | None:
+    path = file_of(results, "lines")
+    wanted = ("flower", row.sites, row.parameters, *row.mbit, row.rtt_ms)
+    for found in Results.read(path).results if path.exists() and row.comparable else ():
+        if tuple(found[name] for name in ("system", "learners", "parameters", "mbit", "rtt_ms")) == wanted:
+            return float(found["seconds_median"])
+    return None
 
 
 def aggregate(results: Path) -> str:

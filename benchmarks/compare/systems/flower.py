@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import tempfile
@@ -108,11 +109,13 @@ def _reply(model: Sequence[Any], weight: int) -> Any:
 
 def rounds(work: Work, *options: str) -> dict[str, Any]:
     """Rounds of its own processes on loopback without TLS: a SuperLink, a SuperNode for each learner, and the ServerApp
-    and ClientApps that they start. With the option SIMULATION, its simulation engine has all learners."""
+    and ClientApps that they start. With the option SIMULATION, its simulation engine has all learners. If the work has
+    lines, the SuperNodes connect through a relay, and the option is the Python that runs it."""
     deadline = time.monotonic() + work.seconds
     with tempfile.TemporaryDirectory(prefix="compare-flower-") as name:
         directory = Path(name)
-        link, *nodes = free_ports(1 + work.learners)
+        link, *ports = free_ports(1 + 2 * work.learners)
+        nodes, lines = ports[: work.learners], ports[work.learners :]
         (directory / "config.toml").write_text(
             f'[superlink]\ndefault = "here"\n[superlink.here]\naddress = "127.0.0.1:{link}"\ninsecure = true\n'
         )
@@ -131,8 +134,10 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
                 "--host", "127.0.0.1", "--port", str(link), *([SIMULATION] if simulated else []),
             )  # fmt: skip
             started.require(lambda: answers(link), deadline, "the SuperLink")
+            if work.mbit:
+                _start_relay(started, options[0], work, link, lines, deadline)
             if not simulated:
-                _start_nodes(started, link, nodes, deadline)
+                _start_nodes(started, lines if work.mbit else [link] * work.learners, nodes, deadline)
             shapes = [list(shape) for shape in work.shapes]
             config = f"learners={work.learners} rounds={work.repetitions + 1} times='{notes}' shapes='{shapes}'"
             command = [f"{SCRIPTS}/flwr", "run", str(APP), "here", "--run-config", config]
@@ -140,9 +145,15 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
             return times.follow(work, notes, started, deadline)
 
 
-def _start_nodes(started: Children, link: int, ports: Sequence[int], deadline: float) -> None:
+def _start_relay(started: Children, python: str, work: Work, link: int, ports: Sequence[int], deadline: float) -> None:
+    lines = [{"mbit": work.mbit, "rtt_ms": work.rtt_ms, "port": port} for port in ports]
+    started.start(python, "-m", "metisfl_bench.relay", json.dumps({"target": link, "lines": lines}))
+    started.require(lambda: answers(ports[-1]), deadline, "the relay")
+
+
+def _start_nodes(started: Children, links: Sequence[int], ports: Sequence[int], deadline: float) -> None:
     tell(f"starting {len(ports)} SuperNodes")
-    for port in ports:
+    for link, port in zip(links, ports, strict=True):
         started.start(
             f"{SCRIPTS}/flower-supernode", "--insecure", "--superlink", f"127.0.0.1:{link}",
             "--host", "127.0.0.1", "--port", str(port),

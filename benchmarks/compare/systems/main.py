@@ -1,4 +1,4 @@
-"""The command line of a system's process: `aggregate WORK`, `rules WORK` or `round WORK OPTIONS`, the work as JSON."""
+"""The command line of a system's process: `PART WORK OPTIONS`, the work as JSON."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def main(aggregation: Aggregations, rounds: Callable[..., dict[str, Any]], rules
     exit_on_sigterm()
     mode, work, options = sys.argv[1], Work.from_json(sys.argv[2]), sys.argv[3:]
     try:
-        if mode == "round":
+        if mode in ("round", "lines"):
             results = [rounds(work, *options)]
         elif mode == "rules" and rules is not None:
             results = rules(work)

@@ -40,7 +40,7 @@ async def run(settings: Settings, worker: Worker) -> None:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ended.set)
-    learning = asyncio.create_task(_run_learner(settings, worker))
+    learning = asyncio.create_task(run_learner(settings, worker))
     signalled = asyncio.create_task(ended.wait())
     listening = asyncio.create_task(dump_stacks_when_blocked())
     try:
@@ -55,7 +55,8 @@ async def run(settings: Settings, worker: Worker) -> None:
         await asyncio.gather(learning, signalled, listening, return_exceptions=True)
 
 
-async def _run_learner(settings: Settings, worker: Worker) -> None:
+async def run_learner(settings: Settings, worker: Worker) -> None:
+    """One learner until STOP. Raises FatalError."""
     log = logs.logger(__name__, learner=settings.learner)
     policy = site_policy(settings)
     async with ControllerClient(settings.controller, certificates(settings), policy.ledger) as client:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from benchmarks.compare.results import Results
-from benchmarks.report import page, tables, targets, words
+from benchmarks.report import page, tables, words
 from benchmarks.report.__main__ import PAGE
 from benchmarks.suite import plan
 from benchmarks.suite.records import RESULTS, Record
@@ -85,10 +85,6 @@ def row(table: str, start: str) -> list[str]:
     return [cell.strip() for cell in line.strip("|").split("|")]
 
 
-def reached(folder: Path) -> dict[str, bool | None]:
-    return {target.what: target.reached for target in targets.targets(folder)}
-
-
 def test_figures_come_from_the_files(tmp_path: Path) -> None:
     write(tmp_path, "aggregate-25x10M-uniform16", aggregate(0.93))
     write(tmp_path, "round-25x1M", round_(0.1))
@@ -126,56 +122,21 @@ def test_what_is_missing_or_failed_says_so(tmp_path: Path) -> None:
     assert row(table, "4 × 1B")[1] == "did not complete: exit status 1"
     assert row(table, "10 × 100M")[1] == "not measured yet"
     assert len({line.count("|") for line in table.splitlines()}) == 1
-    assert reached(tmp_path)["round 4 × 1B in a memory cgroup of 2560Mi"] is False
-    assert reached(tmp_path)["round 10 × 100M in a memory cgroup of 3584Mi"] is None
 
 
-def test_targets_are_judged_by_the_worst_layout_and_only_when_all_are_measured(tmp_path: Path) -> None:
-    what = "aggregate 25 × 10M, worst layout: of read bandwidth, with the mean's write"
-    write(tmp_path, "aggregate-25x10M-uniform16", aggregate(0.95))
-    write(tmp_path, "aggregate-25x10M-skewed16", aggregate(0.91))
-    assert reached(tmp_path)[what] is None
-    write(tmp_path, "aggregate-25x10M-housing", aggregate(0.84))
-    assert reached(tmp_path)[what] is True
-    write(tmp_path, "aggregate-25x10M-skewed16", aggregate(0.83))
-    assert reached(tmp_path)[what] is False
+def test_lines_stand_beside_flower_behind_the_same_line(tmp_path: Path) -> None:
+    figures = {"machine": MACHINE, "round_seconds_median": 7.0, "limit_seconds": 6.5, "ratio": 7.0 / 6.5}
+    for name in ("lines-4x10M", "lines-20x10M", "lines-8x10M-masked"):
+        write(tmp_path, name, figures)
+    flower = {"system": "flower", "parameters": 10_000_000, "mbit": 100, "seconds_median": 13.0}
+    found = [{**flower, "learners": 4, "rtt_ms": 60}, {**flower, "learners": 20, "rtt_ms": 5}]
+    Results("compare-lines", "…", {}, {}, results=found).write(tmp_path / "compare-lines.json")
 
+    table = tables.lines(tmp_path)
 
-@pytest.mark.parametrize(("fraction", "expected"), [(0.60, True), (0.58, False)])
-def test_rounds_are_compared_with_bare_sockets(tmp_path: Path, fraction: float, expected: bool) -> None:
-    write(tmp_path, "round-25x1M", {**round_(0.1), "fraction_of_sockets": fraction})
-
-    assert reached(tmp_path)["round 25 × 1M: bare sockets"] is expected
-
-
-@pytest.mark.parametrize(("ours", "expected"), [(0.1, True), (0.11, False)])
-def test_the_default_setup_is_compared_with_metisfl_of_the_same_run(
-    tmp_path: Path, ours: float, expected: bool
-) -> None:
-    size = {"learners": 25, "parameters": 1_000_000, "layout": "uniform16"}
-    Results(
-        "compare-round",
-        "…",
-        {},
-        {},
-        results=[
-            {**size, "system": "metisfl", "setup": "by default", "seconds_median": ours},
-            {**size, "system": "metisfl", "setup": "clear text", "seconds_median": 0.01},
-            {**size, "system": "metisfl_cpp", "setup": "", "seconds_median": 0.31},
-        ],
-    ).write(tmp_path / "compare-round.json")
-
-    what = "by default: faster than MetisFL 1.0 in clear text"
-    assert reached(tmp_path)[f"round 25 × 1M {what}"] is expected
-    assert reached(tmp_path)[f"round 10 × 10M {what}"] is None
-
-
-def test_memory_of_connections_is_judged_in_kib(tmp_path: Path) -> None:
-    write(tmp_path, "fanin", FANIN)
-
-    assert reached(tmp_path)["fan-in: memory of an idle connection"] is True
-    assert reached(tmp_path)["fan-in: memory of a connection after a round"] is False
-    assert reached(tmp_path)["fan-in: a round, of bare calls"] is True
+    assert row(table, "4 × 10M")[1:] == ["100 Mbit/s, 60 ms", "7 s", "6.5 s", "1.08", "13 s", "2.00"]
+    assert row(table, "20 × 10M")[-2:] == row(table, "8 × 10M, masked")[-2:] == ["—", "—"]
+    assert row(table, "100 × 2.5M")[2] == "not measured yet"
 
 
 def test_plots_are_the_same_for_the_same_results_and_lie_beside_the_page(tmp_path: Path) -> None:

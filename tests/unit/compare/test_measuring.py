@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from benchmarks.compare import arrays, times
 from benchmarks.compare.children import CompareError, children
 from benchmarks.compare.environments import ROOT, SHORT_WAITS, measure
+from benchmarks.compare.isolation import in_namespace
 from benchmarks.compare.plan import Setup
 from benchmarks.compare.work import Work, size_name
 
@@ -187,4 +188,32 @@ def test_a_system_that_fails_says_why(tmp_path: Path, script: str, words: str) -
     python.write_text(f"#!/bin/sh\n{script}\n")
     python.chmod(0o755)
     with pytest.raises(CompareError, match=words):
-        measure(python, "round", Setup("flower"), WORK)
+        measure(python, "round", Setup("sockets"), WORK)
+
+
+def test_another_system_has_only_loopback_and_reports_nothing(tmp_path: Path) -> None:
+    try:
+        in_namespace("true")
+    except CompareError as error:
+        pytest.skip(str(error))
+    python = tmp_path / "python"
+    python.write_text(f"#!{sys.executable}\n{LOOKS_AROUND}")
+    python.chmod(0o755)
+    assert measure(python, "round", Setup("flower"), WORK) == [["lo"], "{}\n", "0", "0"]
+
+
+LOOKS_AROUND = """
+import json, os, pathlib, socket
+with socket.create_server(("127.0.0.1", 0)) as server:
+    socket.create_connection(server.getsockname()).close()
+interfaces = [name for _, name in socket.if_nameindex()]
+configuration = (pathlib.Path.home() / "ray_bootstrap_config.yaml").read_text()
+settings = [os.environ[name] for name in ("RAY_USAGE_STATS_ENABLED", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER")]
+print(json.dumps({"results": [interfaces, configuration, *settings]}))
+"""
+
+
+def test_without_a_namespace_no_other_system_is_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(CompareError, match="only run in a network namespace"):
+        measure(tmp_path / "python", "round", Setup("flower"), WORK)
