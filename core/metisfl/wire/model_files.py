@@ -42,6 +42,12 @@ def read_model(path: str | os.PathLike[str]) -> Model:
     return model
 
 
+def check_input_names(weights: Mapping[str, object], own: InputNames) -> None:
+    """Raise ValueError if these weights come from `read_model`, and were trained with other input names than `own`."""
+    if isinstance(weights, Model) and (differences := weights.input_names.difference(own)):
+        raise ValueError(f"these are not the input names that the model was trained with: {'; '.join(differences)}")
+
+
 def version_metadata(version: int, layout: Layout, input_names: InputNames) -> dict[str, str]:
     """The metadata for the file of a version."""
     metadata = {"metisfl.version": str(version), "metisfl.layout": layout.digest}

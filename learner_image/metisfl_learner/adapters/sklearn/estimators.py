@@ -12,23 +12,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
-from sklearn import preprocessing
 from sklearn.base import clone
 from sklearn.exceptions import ConvergenceWarning, NotFittedError
-from sklearn.impute import SimpleImputer
 from sklearn.pipeline import Pipeline
 from sklearn.utils.validation import check_is_fitted
 
+from metisfl_learner.adapters.sklearn import first_statistics, scalers
 from metisfl_learner.learner import Array, Weights
-
-_SCALERS = (
-    preprocessing.MaxAbsScaler,
-    preprocessing.MinMaxScaler,
-    preprocessing.RobustScaler,
-    preprocessing.StandardScaler,
-    SimpleImputer,
-)
-"""Transformers that consist of float arrays with one number for each column."""
 
 _WEIGHTS = ("coef_", "coefs_", "class_count_", "_counts")
 """Every estimator that can be averaged has one of these."""
@@ -41,9 +31,6 @@ _DERIVED = frozenset({"class_prior_", "class_log_prior_", "feature_log_prob_", "
 
 _SCALARS = frozenset({"intercept_", "t_"})
 """Numbers that training continues from. Others, such as the last loss, are only for people."""
-
-_FAINT = 1e-6
-"""Weight of an example in version 0 of an estimator that counts: training outweighs it at once."""
 
 _TINY = float(np.finfo(np.float64).tiny)
 
@@ -64,19 +51,28 @@ def split(model: Any) -> tuple[Any, Any]:
 def prepare(model: Any, x: Any, y: Any, classes: Array | None) -> Any:
     """A copy of an estimator or a pipeline with all its fitted attributes, before it has learnt anything.
 
-    Scalers in a pipeline are fitted to `x` if they are not fitted yet. An estimator that counts gets its first
-    statistics from the examples, with next to no weight. Others only need the number and the type of the columns.
-    Raises ValueError for what cannot be trained in a federation.
+    Scalers in a pipeline are fitted to `x` if they are not fitted yet, and k-means gets its first centres from it.
+    Others only need the number and the type of the columns. Raises ValueError for what cannot be trained in a
+    federation.
     """
     if not isinstance(model, Pipeline):
         return _untrained(model, as_rows(x), y, classes)
     steps = []
     for name, step in model.steps[:-1]:
-        transformer = step if step in (None, "passthrough") or _is_fitted(step) else _fitted(name, step, x)
+        transformer = step if step in (None, "passthrough") else _fitted(name, step, x)
         x = x if transformer in (None, "passthrough") else transformer.transform(x)
         steps.append((name, transformer))
     name, estimator = model.steps[-1]
     return Pipeline([*steps, (name, _untrained(estimator, as_rows(x), y, classes))])
+
+
+def starts_from_data(model: Any) -> bool:
+    """Whether `prepare` puts statistics of the examples into the arrays of this estimator or pipeline."""
+    *transformers, estimator = (step for _, step in _steps(model))
+    draws_centres = (
+        counts(estimator) and hasattr(estimator, "init") and not first_statistics.has_given_centres(estimator)
+    )
+    return draws_centres or not all(map(_is_fitted, transformers))
 
 
 def read(model: Any) -> dict[str, Array]:
@@ -93,16 +89,22 @@ def read(model: Any) -> dict[str, Array]:
 
 
 def write(model: Any, weights: Weights) -> None:
-    """Replace the arrays of a prepared model by those that `read` returned for another one like it."""
+    """Replace the arrays of a prepared model by those that `read` returned for another one like it. Raises
+    ValueError if one is missing or has another shape."""
     for prefix, step in _steps(model):
         for name, holder, key in _places(step):
-            _replace(holder, key, weights[f"{prefix}{name}"])
+            value = _matching(weights, f"{prefix}{name}", holder[key])
+            # Classes that are floats travel with the other arrays, and their mean is not exact.
+            if name != "classes_":
+                _replace(holder, key, value)
         for name, count in _means(step):
             # A class that no learner has is never predicted; its rows only have to be finite.
             examples = np.maximum(weights[f"{prefix}{count}"], _TINY)[:, None]
             means = weights[f"{prefix}{name}"] / examples
             if name == "var_":
-                means = np.maximum(means - (weights[f"{prefix}theta_"] / examples) ** 2, step.epsilon_)
+                means = np.maximum(
+                    means - (weights[f"{prefix}theta_"] / examples) ** 2, _least_variance(step, weights, prefix)
+                )
             getattr(step, name)[...] = means
         if hasattr(step, "class_count_"):
             # Computes what follows from the counts. The example's weight is too small to change them.
@@ -121,6 +123,14 @@ def scaling(model: Any) -> list[str]:
     return [f"{prefix}{name}" for prefix, step in _steps(model)[:-1] for name, _, _ in _places(step)]
 
 
+def outputs(weights: Weights) -> int | None:
+    """The number of targets of a regressor with these arrays; None if its targets are a vector."""
+    layers = {int(name.rpartition(".")[2]): array for name, array in weights.items() if "intercepts_." in name}
+    if layers:
+        return size if (size := len(layers[max(layers)])) > 1 else None
+    return next((len(array) for name, array in weights.items() if name.endswith("coef_") and array.ndim == 2), None)
+
+
 def as_rows(x: Any) -> Any:
     """Examples in a form that can be indexed by row: tables become arrays, sparse matrices stay."""
     return x.tocsr() if hasattr(x, "tocsr") else np.asarray(x)
@@ -136,17 +146,23 @@ def _untrained(estimator: Any, x: Any, y: Any, classes: Array | None) -> Any:
         warnings.simplefilter("ignore", ConvergenceWarning)
         if counts(model):
             rows = np.arange(max(x.shape[0], parameters.get("n_clusters", 1))) % x.shape[0]
-            weight = np.full(len(rows), _FAINT)
-            model.partial_fit(x[rows], None if y is None else y[rows], **labels, sample_weight=weight)
+            model.partial_fit(x[rows], y[rows], **labels)
+        elif classes is None:
+            rows = np.arange(2)
+            _allocate(model, x[rows % x.shape[0]], y[rows % len(y)], labels)
         else:
             # Every class once.
-            rows = np.arange(2 if classes is None else len(classes))
-            _allocate(model, x[rows % x.shape[0]], y[rows % len(y)] if classes is None else classes, labels)
+            targets = classes if y.ndim == 1 else np.eye(len(classes), dtype=np.int64)
+            _allocate(model, x[np.arange(len(classes)) % x.shape[0]], targets, labels)
     if not any(hasattr(model, name) for name in _WEIGHTS):
         raise ValueError(
             f"{name} cannot be trained in a federation: it needs weights that can be averaged, and partial_fit or "
             "warm_start to continue from them"
         )
+    if hasattr(model, "class_count_"):
+        first_statistics.forget_examples(model)
+    elif counts(model):
+        first_statistics.coarsen_centres(model, x)
     return model
 
 
@@ -164,7 +180,10 @@ def _allocate(model: Any, x: Any, y: Any, labels: dict[str, Array]) -> None:
         model.t_ = 1.0
     elif {"warm_start", "max_iter"} <= parameters.keys():
         model.set_params(warm_start=True, max_iter=1).fit(x, y)
-    for name in {"coef_", "intercept_", "offset_"} & vars(model).keys():
+        model.set_params(max_iter=parameters["max_iter"])
+    if hasattr(model, "scale_"):  # HuberRegressor continues from it
+        model.scale_ = 1.0
+    for name in {"coef_", "intercept_", "offset_", "dual_gap_"} & vars(model).keys():
         _replace(vars(model), name, np.zeros_like(getattr(model, name)))
 
 
@@ -178,20 +197,22 @@ def _is_fitted(transformer: Any) -> bool:
 
 
 def _fitted(name: str, transformer: Any, x: Any) -> Any:
-    if not isinstance(transformer, _SCALERS):
+    if isinstance(transformer, scalers.SCALERS):
+        return scalers.copied(transformer) if _is_fitted(transformer) else scalers.fitted(transformer, x)
+    if not _is_fitted(transformer):
         raise ValueError(
             f"step '{name}' of the pipeline, {type(transformer).__name__}, would learn something else at "
             "every learner: fit it before, on examples that all learners have"
         )
-    return clone(transformer).fit(x)
+    return transformer
 
 
 def _steps(model: Any) -> list[tuple[str, Any]]:
     """The steps whose arrays travel, each with the beginning of their names."""
     if not isinstance(model, Pipeline):
         return [("", model)]
-    scalers = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, _SCALERS)]
-    return [*scalers, (f"{model.steps[-1][0]}.", model.steps[-1][1])]
+    travelling = [(f"{name}.", step) for name, step in model.steps[:-1] if isinstance(step, scalers.SCALERS)]
+    return [*travelling, (f"{model.steps[-1][0]}.", model.steps[-1][1])]
 
 
 def _places(step: Any) -> Iterator[tuple[str, Any, Any]]:
@@ -210,6 +231,25 @@ def _places(step: Any) -> Iterator[tuple[str, Any, Any]]:
 
 def _means(step: Any) -> list[tuple[str, str]]:
     return [(name, count) for name, count in _MEANS.items() if hasattr(step, name) and hasattr(step, count)]
+
+
+def _least_variance(step: Any, weights: Weights, prefix: str) -> float:
+    """GaussianNB's `epsilon_` for the examples of all learners. Rounding can leave a variance below it."""
+    examples = max(float(weights[f"{prefix}class_count_"].sum()), _TINY)
+    mean, square = (weights[f"{prefix}{name}"].sum(axis=0) / examples for name in ("theta_", "var_"))
+    return max(float(step.var_smoothing * (square - mean**2).max()), _TINY)
+
+
+def _matching(weights: Weights, name: str, own: Any) -> Array:
+    """Assignment would broadcast an array of another shape."""
+    if name not in weights:
+        raise ValueError(f"the model has no array '{name}': use the estimator or pipeline that was trained")
+    if _is_array(own) and weights[name].shape != own.shape:
+        raise ValueError(
+            f"array '{name}' of the model has shape {weights[name].shape}, and the estimator needs {own.shape}: use "
+            "the settings, columns and classes that it was trained with"
+        )
+    return weights[name]
 
 
 def _is_array(value: object) -> bool:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import copy
-import warnings
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
 from sklearn.base import is_classifier, is_clusterer, is_regressor
-from sklearn.exceptions import ConvergenceWarning
 from sklearn.metrics import log_loss, mean_squared_error
+from sklearn.neural_network import MLPClassifier
 
+from metisfl.wire.input_names import COLUMNS, InputNames
+from metisfl.wire.model_files import check_input_names
 from metisfl_learner.adapters.common import seed_generators
-from metisfl_learner.adapters.sklearn import estimators
+from metisfl_learner.adapters.sklearn import estimators, names, scalers, warm_start
+from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
 from metisfl_learner.learner import Array, Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 
 Examples: TypeAlias = tuple[Any, Any]
@@ -22,8 +24,19 @@ Examples: TypeAlias = tuple[Any, Any]
 _MASS = "examples"
 """A number that travels with estimators that count: as how many examples the data of each learner count."""
 
+_MULTI_LABEL = "multi_label"
+"""Marks a classifier of independent labels, whose other arrays look like those of a classifier of exclusive classes."""
+
 _CALL = 10_000
 """Examples in a call of `partial_fit`, about."""
+
+
+class _Transformed(NamedTuple):
+    """The inputs of a pipeline's last step."""
+
+    scaled_by: list[bytes]
+    x: Any
+    unfitting_columns: list[str]
 
 
 class SklearnLearner(Learner):
@@ -33,7 +46,8 @@ class SklearnLearner(Learner):
     with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans, all with their own settings, the learning
     rate included. `classes` are those of the whole federation, of which a learner may lack some; classifiers need them.
     Scalers in a pipeline travel with the model: those of the learner that made version 0 are used by all. Override
-    `measure` for other metrics.
+    `measure` for other metrics. The columns of tables, the classes, and the categories and vocabularies of fitted
+    transformers become `input_names`.
 
     Raises ValueError for other estimators, and for data that cannot be trained on.
     """
@@ -49,22 +63,32 @@ class SklearnLearner(Learner):
         classes: Iterable[Any] | None = None,
     ) -> None:
         super().__init__(context)
-        self._data = {"train": _examples("train", train), "test": _examples("test", test)}
+        self._data = {"train": _examples("train", train, estimator), "test": _examples("test", test, estimator)}
         self.train_examples, self.test_examples = (_length(x) for x, _ in self._data.values())
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
-        self._classes = _known_classes(estimator, classes, (y for _, y in self._data.values()))
         x, y = self._data["train" if self.train_examples else "test"]
+        self._classes = _known_classes(estimator, classes, [y for _, y in self._data.values() if len(y)])
+        self._multi_label = self._classes is not None and y.ndim == 2
         self._model = estimators.prepare(estimator, x, y, self._classes)
+        self.input_names = names.input_names(self._model, x, self._classes)
+        if self.test_examples and self.input_names.get(COLUMNS) == names.columns_of(x):
+            self._data["test"] = names.in_order_of(x, self._data["test"][0]), self._data["test"][1]
         trainable = estimators.trainable(self._model)
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
-        self._transformed: dict[str, tuple[Any, Any]] = {}
+        self._transformed: dict[str, _Transformed] = {}
+        if not context.evaluator and self.train_examples < MIN_ROWS and estimators.starts_from_data(estimator):
+            self.has_untrained_weights = False
+            context.logger.warning(
+                "statistics of fewer than %d examples would disclose them, so another site must make version 0",
+                MIN_ROWS,
+            )
 
     def initial_weights(self) -> Weights:
         return self._weights(self._model, self.train_examples)
 
     def train_labels(self) -> Any:
-        return None if self._classes is None else self._data["train"][1]
+        return None if self._classes is None or self._multi_label else self._data["train"][1]
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         seed_generators(self.context, task)  # estimators without a random_state draw from NumPy's
@@ -88,7 +112,9 @@ class SklearnLearner(Learner):
         if not is_classifier(estimator):
             raise NotImplementedError(f"there are no metrics for {type(estimator).__name__}: override measure()")
         metrics = {"accuracy": float(np.mean(estimator.predict(x) == y))}
-        if hasattr(estimator, "predict_proba"):
+        if np.ndim(y) == 2:
+            metrics["loss"] = log_loss(np.ravel(y), np.ravel(estimator.predict_proba(x)), labels=[0, 1])
+        elif hasattr(estimator, "predict_proba"):
             metrics["loss"] = log_loss(y, estimator.predict_proba(x), labels=estimator.classes_)
         return metrics
 
@@ -96,7 +122,10 @@ class SklearnLearner(Learner):
         """Train for a task. Returns the number of steps. `weight`: that of an example, for estimators that count."""
         task.report(0.0)
         if not hasattr(estimator, "partial_fit"):
-            return self._iterate(estimator, x, y, task.steps or task.epochs)
+            # Each iteration looks at all examples, and so is both an epoch and a step.
+            iterations = task.steps or task.epochs
+            warm_start.iterate(self.context, estimator, x, y, iterations)
+            return iterations
         counts = estimators.counts(estimator)
         if counts and is_classifier(estimator):
             # One look at all examples tells naive Bayes everything.
@@ -111,21 +140,10 @@ class SklearnLearner(Learner):
             estimator.partial_fit(x[batch], y[batch], **weights)
         return task.batch_count(len(y))
 
-    def _iterate(self, estimator: Any, x: Any, y: Any, iterations: int) -> int:
-        """Continue with `warm_start`. Each iteration looks at all examples, and so is both an epoch and a step."""
-        # `fit` takes the classes from the examples: those that are missing here get one without weight.
-        missing = y[:0] if self._classes is None else np.setdiff1d(self._classes, y)
-        weights = {}
-        if len(missing):
-            weights = {"sample_weight": np.append(np.ones(len(y)), np.zeros(len(missing)))}
-            x, y = x[np.append(np.arange(len(y)), np.zeros(len(missing), np.int64))], np.append(y, missing)
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", ConvergenceWarning)
-            estimator.set_params(max_iter=iterations).fit(x, y, **weights)
-        return iterations
-
     def _weights(self, model: Any, mass: float) -> Weights:
         weights = estimators.read(model)
+        if self._multi_label:
+            weights[_MULTI_LABEL] = np.array(True)
         return {**weights, _MASS: np.array(float(mass))} if estimators.counts(estimators.split(model)[1]) else weights
 
     def _load(self, weights: Weights, part: str) -> tuple[Any, Any, Any]:
@@ -135,25 +153,51 @@ class SklearnLearner(Learner):
         x, y = self._data[part]
         transformers, _ = estimators.split(model)
         if transformers is not None:
-            # Nothing is transformed again while the scalers stay the same.
-            scaled_by = [weights[name].tobytes() for name in estimators.scaling(model)]
-            if self._transformed.get(part, (None,))[0] != scaled_by:
-                self._transformed[part] = scaled_by, transformers.transform(x)
-            x = self._transformed[part][1]
+            x = self._transform(transformers, [weights[name].tobytes() for name in estimators.scaling(model)], part)
         return model, estimators.as_rows(x), y
+
+    def _transform(self, transformers: Any, scaled_by: list[bytes], part: str) -> Any:
+        """Nothing is transformed again while the scalers stay the same."""
+        if part not in self._transformed or self._transformed[part].scaled_by != scaled_by:
+            x = self._data[part][0]
+            checked = scaled_by and (part == "train" or self.context.evaluator)
+            unfitting = scalers.unfitting_columns(transformers, x) if checked else []
+            self._transformed[part] = _Transformed(scaled_by, transformers.transform(x), unfitting)
+        if unfitting := self._transformed[part].unfitting_columns:
+            self.context.warn(
+                "ScalerDoesNotFit",
+                f"the federation's scaler makes some of this site's columns more than {scalers.TOO_LARGE} times too "
+                "large, so training may diverge; check their units, or fit the scaler beforehand on examples that "
+                "represent all sites",
+                private=f"columns: {', '.join(unfitting)}",
+            )
+        return self._transformed[part].x
 
 
 def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterable[Any] | None = None) -> Any:
-    """A trained copy of an estimator or a pipeline, from the arrays of a model file (`safetensors.numpy.load_file`).
+    """A trained copy of an estimator or a pipeline, from a model file (`metisfl.read_model`).
 
-    `examples` are inputs of any number, of which only the number and the type of the columns matter. `classes` as for
-    SklearnLearner.
+    `examples` are inputs of any number, of which only the columns matter. `classes` as for SklearnLearner. Raises
+    ValueError if the arrays do not fit, or if the model was trained with other columns, classes or vocabularies.
     """
-    known = None if classes is None else np.unique(np.asarray(list(classes)))
-    targets = np.zeros(_length(examples)) if known is None else known[np.arange(_length(examples)) % len(known)]
-    model = estimators.prepare(estimator, examples, targets, known)
+    known = _known_classes(estimator, classes, [])
+    model = estimators.prepare(estimator, examples, _any_targets(weights, _length(examples), known), known)
+    check_input_names(weights, InputNames.of(names.input_names(model, examples, known)))
     estimators.write(model, weights)
+    transformers, last = estimators.split(model)
+    if columns := names.columns_of(examples if transformers is None else transformers.transform(examples)):
+        # The estimator was trained on arrays. With this, it checks the tables that it is given later.
+        last.feature_names_in_ = np.array(columns, object)
     return model
+
+
+def _any_targets(weights: Weights, count: int, classes: Array | None) -> Array:
+    """Targets of the shape that these weights were trained with."""
+    if classes is not None:
+        rows = np.arange(count) % len(classes)
+        return np.eye(len(classes))[rows] if _MULTI_LABEL in weights else classes[rows]
+    outputs = estimators.outputs(weights)
+    return np.zeros(count if outputs is None else (count, outputs))
 
 
 def _joined(batches: Iterable[Array], examples: int) -> Iterator[Array]:
@@ -171,12 +215,13 @@ def _joined(batches: Iterable[Array], examples: int) -> Iterator[Array]:
         yield np.concatenate(waiting)
 
 
-def _examples(name: str, examples: Examples) -> tuple[Any, Array]:
+def _examples(name: str, examples: Examples, estimator: Any) -> tuple[Any, Array]:
     inputs, targets = examples
     targets = np.zeros(_length(inputs)) if targets is None else np.asarray(targets)
     if _length(inputs) != len(targets):
         raise ValueError(f"{name} has {_length(inputs)} inputs and {len(targets)} targets")
-    return inputs, targets
+    # Predicted classes are a vector, and comparing them with a column would broadcast.
+    return inputs, targets[:, 0] if is_classifier(estimator) and targets.shape[1:] == (1,) else targets
 
 
 def _length(inputs: Any) -> int:
@@ -192,6 +237,13 @@ def _known_classes(estimator: Any, classes: Iterable[Any] | None, targets: Itera
         raise ValueError("name the classes of the whole federation, such as classes=range(10): a learner may lack some")
     known = np.unique(np.asarray(list(classes)))
     for each in targets:
-        if len(others := np.setdiff1d(each, known)):
+        if each.ndim > 1:
+            if not isinstance(estimators.split(estimator)[1], MLPClassifier):
+                raise ValueError(
+                    "the targets have several columns; only MLPClassifier can be trained on multiple labels"
+                )
+            if known.tolist() != list(range(each.shape[1])):
+                raise ValueError(f"the targets have a column for each label: set classes=range({each.shape[1]})")
+        elif len(others := np.setdiff1d(each, known)):
             raise ValueError(f"there are examples of class {others.tolist()[0]!r}, which classes does not name")
     return known

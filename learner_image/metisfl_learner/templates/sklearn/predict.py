@@ -3,10 +3,10 @@
 import sys
 
 from learner import build_model, load_data
-from safetensors.numpy import load_file
 
+from metisfl import read_model
 from metisfl_learner.adapters.sklearn import load_model
 
 x, y = load_data(site=1000)
-model = load_model(build_model(), load_file(sys.argv[1]), x, classes=[0, 1])
+model = load_model(build_model(), read_model(sys.argv[1]), x, classes=[0, 1])
 print(f"{model.score(x, y):.0%} of {len(y)} new points are right")

@@ -1,0 +1,51 @@
+"""Version 0 of estimators that count. Every site gets it, and it is never masked, so it must not contain a row."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from sklearn.preprocessing import StandardScaler
+from sklearn.utils import check_random_state
+
+MIN_ROWS = 5
+"""Statistics in version 0 are those of at least this many rows."""
+
+FAINT = 1e-6
+"""The weight of a cluster in version 0, which training outweighs at once."""
+
+
+def forget_examples(model: Any) -> None:
+    """Replace all statistics of a naive Bayes model by constants, with a weight that vanishes in any sum."""
+    weight = np.finfo(model.class_count_.dtype).tiny / FAINT
+    model.class_count_[...] = weight
+    for name, value in {"feature_count_": weight / 2, "theta_": 0, "var_": 1}.items():
+        if hasattr(model, name):
+            getattr(model, name)[...] = value
+    for counts in getattr(model, "category_count_", ()):
+        counts[...] = weight / counts.shape[1]
+
+
+def has_given_centres(model: Any) -> bool:
+    return not (isinstance(model.init, str) or callable(model.init))
+
+
+def coarsen_centres(model: Any, x: Any) -> None:
+    """Replace the centres that k-means has found in `x`, some of which may be single rows.
+
+    A cluster with at least MIN_ROWS rows gets their mean. The other centres are drawn at random around those means.
+    """
+    model._counts[...] = FAINT
+    if has_given_centres(model):
+        model.cluster_centers_[...] = model.init
+        return
+    labels, random = model.predict(x), check_random_state(model.random_state)
+    large = np.flatnonzero(np.bincount(labels) >= MIN_ROWS).tolist()
+    moments = {cluster: StandardScaler(with_mean=False).fit(x[labels == cluster]) for cluster in large}
+    sources = list(moments.values()) or [StandardScaler(with_mean=False).fit(x)]
+    for cluster, centre in enumerate(model.cluster_centers_):
+        if cluster in moments:
+            centre[...] = moments[cluster].mean_
+        else:
+            source = sources[random.randint(len(sources))]
+            centre[...] = random.normal(source.mean_, np.sqrt(source.var_) / 2)

@@ -1,0 +1,80 @@
+"""The input names of an estimator or a pipeline: see `metisfl.wire.input_names`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from sklearn.compose import ColumnTransformer
+from sklearn.pipeline import FeatureUnion, Pipeline
+from sklearn.preprocessing import FunctionTransformer
+
+from metisfl.wire.input_names import CLASSES, COLUMNS, InputNames
+from metisfl_learner.learner import Array
+
+
+def columns_of(x: Any) -> list[str]:
+    """The names of a table's columns; empty for other inputs. As in scikit-learn, only strings are names."""
+    columns = list(getattr(x, "columns", ()))
+    return columns if all(isinstance(name, str) for name in columns) else []
+
+
+def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any]]:
+    """For a prepared model and its inputs. Lists that do not apply are left out."""
+    steps = [step for _, step in model.steps[:-1]] if isinstance(model, Pipeline) else []
+    fitted = [part for step in steps for part in _parts(step)]
+    names: dict[str, list[Any]] = {
+        COLUMNS: _columns_by_position(steps, x),
+        CLASSES: [] if classes is None else list(classes),
+        "selected columns": [name for part in fitted for name in _selected(part)],
+        "categories": [value for part in fitted for values in getattr(part, "categories_", ()) for value in values],
+        "vocabulary": [word for part in fitted for word in _vocabulary(part)],
+    }
+    return {kind: values for kind, values in names.items() if values}
+
+
+def in_order_of(train: Any, test: Any) -> Any:
+    """A held-out table with its columns in the order of the training table. Raises ValueError if they are others."""
+    expected, found = columns_of(train), columns_of(test)
+    if found != expected and sorted(found) == sorted(expected):
+        return test[expected]
+    if differences := InputNames.of({COLUMNS: expected}).difference(InputNames.of({COLUMNS: found})):
+        raise ValueError(f"test has other columns than train: {differences[0].removeprefix(f'{COLUMNS}: ')}")
+    return test
+
+
+def _columns_by_position(steps: list[Any], x: Any) -> list[str]:
+    """The columns whose order matters. Leading steps may select them by name from tables that differ between sites."""
+    for step in steps:
+        if isinstance(step, ColumnTransformer):
+            return []
+        if not isinstance(step, FunctionTransformer) or not columns_of(selected := step.transform(x)):
+            break
+        x = selected
+    return columns_of(x)
+
+
+def _parts(step: Any) -> Iterator[Any]:
+    """A transformer and all that it contains."""
+    yield step
+    if isinstance(step, ColumnTransformer):
+        inner = step.transformers_
+    elif isinstance(step, FeatureUnion):
+        inner = step.transformer_list
+    else:
+        inner = step.steps if isinstance(step, Pipeline) else ()
+    for _, part, *_ in inner:
+        yield from _parts(part)
+
+
+def _selected(step: Any) -> list[str]:
+    """The columns that a ColumnTransformer uses, in the order of its output."""
+    if not isinstance(step, ColumnTransformer) or not hasattr(step, "feature_names_in_"):
+        return []
+    indices = step._transformer_to_input_indices
+    return [step.feature_names_in_[i] for name, part, _ in step.transformers_ if part != "drop" for i in indices[name]]
+
+
+def _vocabulary(step: Any) -> list[str]:
+    positions = getattr(step, "vocabulary_", {})
+    return sorted(positions, key=positions.__getitem__)

@@ -1,0 +1,69 @@
+"""The steps of a pipeline that travel with the model: fitted at one site, and used by all."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+import numpy as np
+from sklearn.base import clone
+from sklearn.impute import SimpleImputer
+from sklearn.preprocessing import MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler
+
+from metisfl_learner.learner import Array
+
+SCALERS = (MaxAbsScaler, MinMaxScaler, RobustScaler, StandardScaler, SimpleImputer)
+"""Transformers that consist of float arrays with one number for each column."""
+
+TOO_LARGE = 10
+"""A scaler does not fit a column if its results are this many times larger than those of one fitted to the column."""
+
+_GRID = 8
+"""Bounds are rounded to between this many and twice as many steps for a column's range."""
+
+
+def copied(scaler: Any) -> Any:
+    """A copy that leaves its inputs unchanged: a learner transforms the same examples more than once."""
+    return copy.deepcopy(scaler).set_params(copy=True)
+
+
+def fitted(scaler: Any, x: Any) -> Any:
+    """A copy that is fitted to `x`. Minima and maxima are rounded outwards, as they are values of single rows."""
+    scaler = copied(scaler).fit(x)
+    if isinstance(scaler, MinMaxScaler):
+        bounds = _rounded(scaler.data_min_, scaler.data_max_)
+    elif isinstance(scaler, MaxAbsScaler):
+        bounds = _rounded(np.zeros_like(scaler.max_abs_), scaler.max_abs_)
+    else:
+        return scaler
+    # The first fit has recorded the names of the columns, which the bounds do not have.
+    vars(scaler).update(vars(clone(scaler).fit(bounds)))
+    return scaler
+
+
+def unfitting_columns(transformers: Any, x: Any) -> list[str]:
+    """The columns of `x` that a scaler of this pipeline maps far outside of the range that it was meant to produce."""
+    for _, step in transformers.steps:
+        if step in (None, "passthrough"):
+            continue
+        scaled = step.transform(x)
+        if isinstance(step, SCALERS) and not isinstance(step, SimpleImputer):
+            usual = np.maximum(_magnitudes(clone(step).fit_transform(x)), 1)
+            if (far := _magnitudes(scaled) > TOO_LARGE * usual).any():
+                return list(step.get_feature_names_out()[far])
+        x = scaled
+    return []
+
+
+def _magnitudes(x: Any) -> Array:
+    """The root mean square of each column, for all kinds of inputs and without missing values."""
+    moments = StandardScaler(with_mean=False).fit(x)
+    magnitudes: Array = np.sqrt(moments.var_ + moments.mean_**2)
+    return magnitudes
+
+
+def _rounded(low: Array, high: Array) -> Array:
+    """Two rows that enclose these. Steps are powers of two, so that bounds such as 0 and 1 stay exact."""
+    varies = high > low
+    step = 2 ** np.floor(np.log2(np.where(varies, high - low, 1) / _GRID))
+    return np.where(varies, [np.floor(low / step) * step, np.ceil(high / step) * step], low).astype(low.dtype)
