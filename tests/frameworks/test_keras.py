@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
+from sklearn.metrics import f1_score
 
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
-from metisfl_learner.adapters.common import seed_generators
 from metisfl_learner.learner import Progress
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
 from metisfl_learner.adapters.keras import KerasLearner, load_weights  # noqa: E402
+from metisfl_learner.adapters.keras.epochs import Position, spans  # noqa: E402
+from metisfl_learner.adapters.keras.evaluation_size import batch_size  # noqa: E402
+from metisfl_learner.adapters.keras.metrics import numbers  # noqa: E402
 
 # Keras' own, with PyTorch and NumPy 2.
 pytestmark = pytest.mark.filterwarnings("ignore:__array__ implementation doesn't accept a copy:DeprecationWarning")
@@ -44,6 +48,20 @@ def task(number: int = 1, **changes: Any) -> TrainingTask:
     return TrainingTask(round=number, **{**given, **changes})
 
 
+def fit_in_order(model: Any, given: TrainingTask, **options: Any) -> None:
+    rows = np.concatenate(list(given.batches(len(X))))
+    for epoch in np.split(rows, given.epochs):
+        model.fit(X[epoch], Y[epoch], batch_size=given.batch_size, shuffle=False, verbose=0, **options)
+
+
+class Batches(keras.utils.PyDataset):
+    def __len__(self) -> int:
+        return 5
+
+    def __getitem__(self, number: int) -> Any:
+        return X[5 * number : 5 * number + 5], Y[5 * number : 5 * number + 5]
+
+
 @pytest.mark.parametrize("optimizer", ["sgd", "adam"])
 def test_one_learner_trains_bit_for_bit_as_fit_does(make_context: Context, optimizer: str) -> None:
     context = make_context()
@@ -54,8 +72,7 @@ def test_one_learner_trains_bit_for_bit_as_fit_does(make_context: Context, optim
     learner.check_one_batch()
     result = learner.train(learner.initial_weights(), task())
     model = compiled(keras.layers.BatchNormalization(), optimizer=optimizer, run_eagerly=False)
-    keras.utils.set_random_seed(seed_generators(context, task()))
-    model.fit(X, Y, batch_size=5, epochs=2, verbose=0)
+    fit_in_order(model, task())
     assert len(result.weights) == len(model.weights) == 8
     for (name, array), expected in zip(result.weights.items(), model.get_weights(), strict=True):
         assert array.tobytes() == expected.tobytes(), name
@@ -166,13 +183,6 @@ def test_dtypes_are_kept(make_context: Context, dtype: str) -> None:
 
 
 def test_data_sets_with_batches_of_their_own(make_context: Context) -> None:
-    class Batches(keras.utils.PyDataset):
-        def __len__(self) -> int:
-            return 5
-
-        def __getitem__(self, number: int) -> Any:
-            return X[5 * number : 5 * number + 5], Y[5 * number : 5 * number + 5]
-
     learner = KerasLearner(make_context(), compiled(), Batches(), Batches())
     assert (learner.train_examples, learner.test_examples) == (23, 23)
     result = learner.train(learner.initial_weights(), task())
@@ -222,3 +232,204 @@ def test_model_must_be_compiled(make_context: Context) -> None:
     model = keras.Sequential([keras.Input((4,)), keras.layers.Dense(3)])
     with pytest.raises(ValueError, match=r"call model\.compile"):
         KerasLearner(make_context(), model, (X, Y), (X, Y))
+
+
+def test_spans_have_each_step_once() -> None:
+    for batch, length, steps in product(range(4), range(1, 5), range(1, 14)):
+        first = 2 * length + min(batch, length)
+        found = [
+            (span.start.epoch + epoch) * length + span.start.batch + number
+            for span in spans(Position(2, batch), length, 1, steps)
+            for epoch, number in product(range(span.epochs), range(span.batches))
+        ]
+        assert found == list(range(first, first + steps))
+    assert spans(Position(2, 1), 4, 3, None) == [(Position(3), 3, 4)]
+
+
+def one_weight_per_example(kind: str, **options: Any) -> tuple[Any, Any]:
+    """A model and 12 examples in batches of 2. Each use of an example halves the distance of its weight from 1."""
+    x, y = np.eye(12, dtype=np.float32), np.ones((12, 1), np.float32)
+    model = keras.Sequential([keras.Input((12,)), keras.layers.Dense(1, use_bias=False, kernel_initializer="zeros")])
+    model.compile(keras.optimizers.SGD(0.5), "mse", **options)
+
+    class Pairs(keras.utils.PyDataset):
+        def __len__(self) -> int:
+            return 6
+
+        def __getitem__(self, number: int) -> Any:
+            return x[2 * number : 2 * number + 2], y[:2]
+
+    if kind == "DataLoader":
+        data = pytest.importorskip("torch").utils.data
+        return model, data.DataLoader(list(zip(x, y, strict=True)), batch_size=2)
+    if kind == "tf.data":
+        return model, pytest.importorskip("tensorflow").data.Dataset.from_tensor_slices((x, y)).batch(2)
+    return model, Pairs() if kind == "PyDataset" else (x, y)
+
+
+def uses(weights: Any) -> list[int]:
+    return np.rint(-np.log2(1 - weights["dense/kernel"].ravel())).astype(int).tolist()
+
+
+@pytest.mark.parametrize("kind", ["DataLoader", *["tf.data"] * (keras.backend.backend() == "tensorflow")])
+def test_steps_continue_through_unshuffled_data_after_a_restart(
+    make_context: Context, tmp_path: Path, kind: str
+) -> None:
+    context, weights = replace(make_context(), state_dir=tmp_path), None
+    for number, steps in enumerate((2, 2, 9), start=1):
+        learner = KerasLearner(context, *one_weight_per_example(kind), test=())
+        result = learner.train(weights or learner.initial_weights(), task(number, steps=steps))
+        weights = result.weights
+        assert result.batches == steps
+    assert uses(weights) == [3, 3] + [2] * 10
+
+
+@pytest.mark.parametrize("kind", ["arrays", "PyDataset"])
+def test_rounds_with_few_steps_use_other_examples(make_context: Context, kind: str) -> None:
+    learner = KerasLearner(make_context(), *one_weight_per_example(kind), test=())
+    weights = learner.initial_weights()
+    for number in range(1, 7):
+        weights = learner.train(weights, task(number, batch_size=2, steps=1)).weights
+    assert sum(uses(weights)) == 12
+    assert np.count_nonzero(uses(weights)) > 4
+
+
+@pytest.mark.parametrize(("steps", "expected"), [(None, 12), (3, 3), (11, 11)])
+def test_steps_per_execution_is_counted(make_context: Context, steps: int | None, expected: int) -> None:
+    learner = KerasLearner(make_context(), *one_weight_per_example("arrays", steps_per_execution=4), test=())
+    result = learner.train(learner.initial_weights(), task(batch_size=2, steps=steps))
+    assert result.batches == sum(uses(result.weights)) / 2 == expected
+
+
+@pytest.mark.parametrize(("steps", "epochs"), [(None, [0, 1, 2]), (3, [0, 0, 1, 1])])
+def test_scheduler_sees_the_epochs_of_one_training(make_context: Context, steps: int | None, epochs: list[int]) -> None:
+    seen = []
+    halve = keras.callbacks.LearningRateScheduler(lambda epoch, rate: seen.append((epoch, rate)) or rate / 2)
+    learner = KerasLearner(make_context(), compiled(), (X, Y), (X, Y), [halve])
+    for number in (1, 2, 3):
+        learner.train(learner.initial_weights(), task(number, epochs=1, steps=steps))
+    assert seen == [(epoch, pytest.approx(0.1 / 2**epoch)) for epoch in epochs]
+
+
+def test_rate_that_was_changed_in_the_code_replaces_the_kept_one(make_context: Context, tmp_path: Path) -> None:
+    context = replace(make_context(), state_dir=tmp_path)
+    for rate in (0.1, 0.5):
+        learner = KerasLearner(context, compiled(optimizer=keras.optimizers.SGD(rate)), (X, Y), (), keep_optimizer=True)
+        learner.train(learner.initial_weights(), task(steps=1))
+        assert float(learner.model.optimizer.learning_rate.numpy()) == pytest.approx(rate)
+
+
+def test_warm_up_by_step_continues_or_warns(make_context: Context, warned: list[str]) -> None:
+    for keep, rate in ((True, 0.2), (False, 0.1)):
+        optimizer = keras.optimizers.SGD(keras.optimizers.schedules.PolynomialDecay(0.0, 100, 1.0))
+        learner = KerasLearner(make_context(), compiled(optimizer=optimizer), (X, Y), (), keep_optimizer=keep)
+        learner.check_one_batch()
+        learner.train(learner.train(learner.initial_weights(), task(1)).weights, task(2))
+        assert float(optimizer.learning_rate) == pytest.approx(rate)
+        assert warned == ([] if keep else ["ScheduleRestarts"])
+
+
+def test_callback_that_monitors_validation_gets_a_warning(make_context: Context, warned: list[str]) -> None:
+    KerasLearner(make_context(), compiled(), (X, Y), (), [keras.callbacks.EarlyStopping()]).check_one_batch()
+    assert warned == ["MonitorUnavailable"]
+
+
+def test_class_weight_and_frozen_batch_normalization_are_those_of_fit(make_context: Context) -> None:
+    mine, model = (compiled(keras.layers.BatchNormalization(trainable=False)) for _ in range(2))
+    class_weight = {0: 1.0, 1: 5.0, 2: 0.2}
+    learner = KerasLearner(make_context(), mine, (X, Y), (X, Y), class_weight=class_weight)
+    trained = learner.train(learner.initial_weights(), task()).weights
+    fit_in_order(model, task(), class_weight=class_weight)
+    for array, expected in zip(trained.values(), model.get_weights(), strict=True):
+        assert array == pytest.approx(expected, abs=1e-6)
+    assert not trained["batch_normalization/moving_mean"].any()
+    with pytest.raises(ValueError, match="class_weight cannot be used with a DataLoader"):
+        KerasLearner(make_context(), *one_weight_per_example("DataLoader"), (), class_weight=class_weight)
+
+
+def test_tables_and_named_inputs_are_trained_like_arrays(make_context: Context) -> None:
+    pandas = pytest.importorskip("pandas")
+    results = []
+    for x, y in ((X, Y), (pandas.DataFrame(X.astype(np.float64), index=range(50, 73)), pandas.Series(Y))):
+        inputs = {"features": keras.Input((4,), name="features")}
+        model = keras.Model(inputs, keras.layers.Dense(3, "softmax", kernel_initializer="ones")(inputs["features"]))
+        model.compile("sgd", "sparse_categorical_crossentropy")
+        learner = KerasLearner(make_context(), model, ({"features": x}, y, None), ())
+        results.append(learner.train(learner.initial_weights(), task()).weights["dense/kernel"])
+    assert np.array_equal(*results)
+
+
+def test_learner_uses_the_normalization_of_the_model_that_it_gets(make_context: Context) -> None:
+    """Also after it has compiled its steps with the statistics of its own data."""
+    learners = []
+    for examples in (X, 3 * X + 5):
+        model = keras.Sequential([keras.Input((4,)), keras.layers.Normalization(), keras.layers.Dense(3, "softmax")])
+        model.layers[0].adapt(examples)
+        model.compile("sgd", "sparse_categorical_crossentropy")
+        learners.append(KerasLearner(make_context(), model, (X, Y), (X, Y)))
+    first, second = learners
+    start = first.initial_weights()
+    second.evaluate(second.train(second.initial_weights(), task()).weights)
+    second.model.predict(X, verbose=0)
+    assert second.evaluate(start).metrics == pytest.approx(first.evaluate(start).metrics)
+    assert second.model.predict(X, verbose=0) == pytest.approx(first.model.predict(X, verbose=0))
+    assert second.train(start, task()).metrics == pytest.approx(first.train(start, task()).metrics)
+
+
+def test_loading_into_another_model_is_refused() -> None:
+    with pytest.raises(ValueError, match="no weights yet"):
+        load_weights(keras.Sequential([keras.layers.Dense(3)]), {"dense/kernel": X})
+    with pytest.raises(ValueError, match="has no tensor 'dense/kernel'"):
+        load_weights(compiled(), {"kernel": X})
+    with pytest.raises(ValueError, match=r"'dense/kernel' has shape \(23, 4\) in the trained model, not \(4, 6\)"):
+        load_weights(compiled(), {"dense/kernel": X})
+
+
+def test_f1_score_is_reported_for_each_class(make_context: Context) -> None:
+    data = X, np.eye(3, dtype=np.float32)[Y]
+    model = compiled(loss=keras.losses.CategoricalCrossentropy(from_logits=True), metrics=[keras.metrics.F1Score()])
+    learner = KerasLearner(make_context(), model, data, data)
+    learner.check_one_batch()
+    result = learner.train(learner.initial_weights(), task())
+    assert "train_f1_score_2" in result.metrics
+    metrics = learner.evaluate(result.weights).metrics
+    expected = f1_score(Y, model.predict(X, verbose=0).argmax(axis=1), average=None)
+    assert [metrics[f"f1_score_{label}"] for label in range(3)] == pytest.approx(expected, abs=1e-5)
+    assert metrics["f1_score_mean"] == pytest.approx(expected.mean(), abs=1e-5)
+
+
+def test_metric_with_too_many_values_is_reported_as_their_mean() -> None:
+    assert numbers({"loss": 2.0, "f1": np.arange(1001.0)}) == {"loss": 2, "f1_mean": 500}
+
+
+@pytest.mark.parametrize(
+    ("targets", "logits", "right"),
+    [(X[:, :1] > 0, False, True), (X[:, :1] > 0, True, False), (X > 0, False, False), (np.eye(3)[Y], False, True)],
+    ids=["binary", "binary logits", "multi-label", "one-hot"],
+)
+def test_accuracy_is_right_or_absent(
+    make_context: Context, warned: list[str], targets: Any, logits: bool, right: bool
+) -> None:
+    model = keras.Sequential([keras.Input((4,)), keras.layers.Dense(targets.shape[1], None if logits else "sigmoid")])
+    model.compile("sgd", keras.losses.BinaryCrossentropy(logits), metrics=["accuracy"], run_eagerly=True)
+    data = X, targets.astype(np.float32)
+    learner = KerasLearner(make_context(), model, data, data)
+    learner.check_one_batch()
+    assert ("accuracy" in learner.evaluate(learner.initial_weights()).metrics) == right
+    assert warned == ([] if right else ["AccuracyLeftOut"])
+
+
+def test_accuracy_with_weights_leaves_out_ignored_labels(make_context: Context) -> None:
+    loss = keras.losses.SparseCategoricalCrossentropy(from_logits=True, ignore_class=-1)
+    model = compiled(loss=loss, metrics=None, weighted_metrics=["accuracy"])
+    counted = X[:, 0] > 0
+    data = X, np.where(counted, Y, -1), counted.astype(np.float32)
+    learner = KerasLearner(make_context(), model, data, data)
+    accuracy = learner.evaluate(learner.initial_weights()).metrics["accuracy"]
+    assert accuracy == pytest.approx((model.predict(X, verbose=0).argmax(axis=1) == Y)[counted].mean())
+
+
+def test_only_small_models_are_evaluated_in_larger_batches() -> None:
+    wide = keras.Sequential([keras.Input((4,)), keras.layers.RepeatVector(2**18), keras.layers.GlobalMaxPool1D()])
+    any_length = keras.Sequential([keras.Input((None, 4)), keras.layers.Dense(2)])
+    assert [batch_size(model, 5) for model in (compiled(), wide, any_length)] == [512, 5, 5]

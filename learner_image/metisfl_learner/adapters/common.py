@@ -75,3 +75,11 @@ class ExampleMeans:
 def metric_names(metrics: Mapping[str, Any]) -> dict[str, float]:
     """Numbers under names that a federation allows: "top-5 accuracy" becomes "top_5_accuracy"."""
     return {re.sub(r"^(?=\d)|\W", "_", name, flags=re.ASCII): float(value) for name, value in metrics.items()}
+
+
+def warn_of_restarting_schedule(context: LearnerContext) -> None:
+    """For an optimiser that is not kept, and whose learning rate depends on its own count of steps."""
+    context.warn(
+        "ScheduleRestarts",
+        "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",
+    )

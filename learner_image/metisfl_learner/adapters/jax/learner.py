@@ -8,7 +8,7 @@ from typing import Any
 import jax
 import numpy as np
 
-from metisfl_learner.adapters.common import ExampleMeans, class_labels, seed_generators
+from metisfl_learner.adapters.common import ExampleMeans, class_labels, seed_generators, warn_of_restarting_schedule
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
 from metisfl_learner.adapters.jax.loss import Loss
@@ -128,10 +128,7 @@ class JaxLearner(Learner):
         start = self._steps.start(self._params, self._state, 0.0)
         jax.eval_shape(self._steps.step, start, take(self._train, slice(2)), 0, Settings(jax.random.key(0), 0.0))
         if self._kept is None and has_schedule(start.optimizer_state):
-            self.context.warn(
-                "ScheduleRestarts",
-                "the optimizer's schedule starts at step 0 in every round; pass keep_optimizer=True to continue it",
-            )
+            warn_of_restarting_schedule(self.context)
         if isinstance(self._params, Mapping) and "batch_stats" in self._params:
             self.context.warn(
                 "StatisticsInParameters",

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import keras
 import numpy as np
 
-from metisfl_learner.adapters.common import class_labels, metric_names, seed_generators
+from metisfl_learner.adapters.common import class_labels, seed_generators, warn_of_restarting_schedule
 from metisfl_learner.adapters.kept_arrays import KeptArrays
-from metisfl_learner.adapters.keras import examples
+from metisfl_learner.adapters.keras import evaluation_size, examples, metrics
+from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.examples import Examples
+from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
 from metisfl_learner.adapters.keras.gradients import GradientTerms
 from metisfl_learner.adapters.keras.weights import array_of, load_weights, named_variables, weights_of
 from metisfl_learner.learner import (
@@ -20,7 +22,6 @@ from metisfl_learner.learner import (
     Evaluation,
     Learner,
     LearnerContext,
-    TaskCancelled,
     TrainingResult,
     TrainingTask,
     Weights,
@@ -32,8 +33,8 @@ class KerasLearner(Learner):
 
     Loss, metrics and optimiser are those of `compile`, and so is the learning rate. `learning_rate_of_task` takes that
     of `spec.training` instead, and so does SCAFFOLD, which needs it. The optimiser's state begins anew with each task,
-    unless `keep_optimizer` is set. `callbacks` are given to `fit`. `train` and `test` as in `Examples`; `test` may be
-    empty.
+    unless `keep_optimizer` is set. `callbacks` and `class_weight` are given to `fit`, whose epochs are counted over all
+    tasks. `train` and `test` as in `Examples`; `test` may be empty.
 
     Raises ValueError for a model that is not compiled, and for data that cannot be trained on.
     """
@@ -51,6 +52,7 @@ class KerasLearner(Learner):
         *,
         keep_optimizer: bool = False,
         learning_rate_of_task: bool = False,
+        class_weight: Mapping[int, float] | None = None,
     ) -> None:
         super().__init__(context)
         if not model.compiled:
@@ -61,8 +63,10 @@ class KerasLearner(Learner):
         self._kept = KeptArrays(context) if keep_optimizer else None
         self._learning_rate_of_task = learning_rate_of_task
         self._terms: GradientTerms | None = None
-        self.train_examples = examples.count("train", train)
-        self.test_examples = examples.count("test", test)
+        self._batch_size: int | None = None
+        data = TrainingData(train)
+        self.train_examples = data.size.examples
+        self.test_examples = examples.size_of("test", test).examples
         if self.train_examples == 0 and not context.evaluator:
             raise ValueError("there are no training examples")
         if not model.built:
@@ -70,6 +74,8 @@ class KerasLearner(Learner):
         if not model.optimizer.built:
             model.optimizer.build(model.trainable_variables)
         self._new_optimizer = [_compact(array_of(variable)) for variable in model.optimizer.variables]
+        self._fitting = Fitting(context, model, data, callbacks, class_weight)
+        self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
         trainable = {id(variable) for variable in model.trainable_variables}
         self.not_trainable = [name for name, v in named_variables(model).items() if id(v) not in trainable]
 
@@ -80,6 +86,16 @@ class KerasLearner(Learner):
         # A subclass may measure in its own way.
         if type(self).evaluate is KerasLearner.evaluate and self.test_examples:
             self.model.evaluate(**examples.arguments(self._test, 2), steps=1, verbose=0)
+        if self._accuracy_fault:
+            self.context.warn("AccuracyLeftOut", f"the metric 'accuracy' is not reported: {self._accuracy_fault}")
+        if self._kept is None and has_schedule(self.model) and not self.context.evaluator:
+            warn_of_restarting_schedule(self.context)
+        if any(str(getattr(callback, "monitor", "")).startswith("val_") for callback in self._callbacks):
+            self.context.warn(
+                "MonitorUnavailable",
+                "a callback monitors a val_ metric, which it never gets, as fit has no validation data; monitor a "
+                "metric of training, or stop the federation with spec.termination",
+            )
 
     def train_labels(self) -> Any:
         return class_labels(self._train[1]) if isinstance(self._train, tuple) else None
@@ -88,25 +104,25 @@ class KerasLearner(Learner):
         self._seed(seed_generators(self.context, task))
         load_weights(self.model, weights)
         self._prepare_optimizer(weights, task)
-        steps = _Steps(task)
-        history = self.model.fit(
-            **examples.arguments(self._train, task.batch_size),
-            # `_Steps` ends training where the task has a number of steps, which may take as many epochs.
-            epochs=task.steps or task.epochs,
-            shuffle=examples.can_shuffle(self._train),
-            callbacks=[*self._callbacks, steps],
-            verbose=0,
-        )
-        task.report(1.0)
+        self._batch_size = task.batch_size
+        of_task = self._learning_rate_of_task or task.correction is not None
+        steps, logs = self._fitting.run(task, task.learning_rate if of_task else None)
         if self._kept is not None:
             self._kept.save([array_of(variable) for variable in self._optimizer_variables()])
-        metrics = {f"train_{name}": values[-1] for name, values in history.history.items()}
-        return TrainingResult(weights_of(self.model), self.train_examples, steps.done, metric_names(metrics))
+        return TrainingResult(weights_of(self.model), self.train_examples, steps, self._reported(logs, "train_"))
+
+    def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
+        self._batch_size = task.batch_size
+        return self.evaluate(weights)
 
     def evaluate(self, weights: Weights) -> Evaluation:
         load_weights(self.model, weights)
-        metrics = self.model.evaluate(**examples.arguments(self._test), return_dict=True, verbose=0)
-        return Evaluation(self.test_examples, metric_names(metrics))
+        data = examples.arguments(self._test, evaluation_size.batch_size(self.model, self._batch_size))
+        return Evaluation(self.test_examples, self._reported(self.model.evaluate(**data, return_dict=True, verbose=0)))
+
+    def _reported(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+        left_out = metrics.ACCURACY if self._accuracy_fault else ()
+        return metrics.numbers({name: value for name, value in logs.items() if name not in left_out}, prefix)
 
     def _seed(self, seed: int) -> None:
         keras.utils.set_random_seed(seed)
@@ -121,7 +137,7 @@ class KerasLearner(Learner):
         return variables
 
     def _prepare_optimizer(self, weights: Weights, task: TrainingTask) -> None:
-        optimizer, variables = self.model.optimizer, self._optimizer_variables()
+        variables = self._optimizer_variables()
         new = [np.broadcast_to(value, v.shape) for value, v in zip(self._new_optimizer, variables, strict=True)]
         values = new if self._kept is None else self._kept.load(new)
         for variable, value in zip(variables, values, strict=True):
@@ -130,28 +146,6 @@ class KerasLearner(Learner):
             self._terms = GradientTerms(self.model)
         if self._terms is not None:
             self._terms.set(weights, task)
-        if self._learning_rate_of_task or task.correction is not None:
-            optimizer.learning_rate = task.learning_rate
-
-
-class _Steps(keras.callbacks.Callback):
-    """Counts steps, reports progress, and ends training after the last step or when the task is cancelled."""
-
-    def __init__(self, task: TrainingTask) -> None:
-        super().__init__()
-        self._task = task
-        self.done = 0
-
-    def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
-        self.done += 1
-        total = self._task.steps or self._task.epochs * (self.params["steps"] or self.done)
-        try:
-            self._task.report(self.done / total)
-        except TaskCancelled:
-            # Not from within `fit`, which would leave the model without its weights on some backends.
-            self.model.stop_training = True
-        if self.done == self._task.steps:
-            self.model.stop_training = True
 
 
 def _compact(array: Array) -> Array:

@@ -24,9 +24,31 @@ def weights_of(model: keras.Model) -> Weights:
 
 
 def load_weights(model: keras.Model, weights: Weights) -> None:
-    """Give a model the weights of a trained one, for example those of a model file: `safetensors.numpy.load_file`."""
-    for name, variable in named_variables(model).items():
+    """Give a built model the weights of a trained one, such as those of `metisfl.read_model`.
+
+    Raises ValueError if the model is not built, or if a tensor is missing or has another shape.
+    """
+    variables = named_variables(model)
+    if not variables:
+        raise ValueError("the model has no weights yet: begin it with keras.Input, or call it on an example first")
+    for name, variable in variables.items():
+        if name not in weights:
+            raise ValueError(f"the trained model has no tensor '{name}'; build the model as the learners did")
+        if (shape := np.shape(weights[name])) != tuple(variable.shape):
+            raise ValueError(f"tensor '{name}' has shape {shape} in the trained model, not {tuple(variable.shape)}")
+    layers = [layer for layer in model._flatten_layers() if isinstance(layer, keras.layers.Normalization)]
+    before = _statistics(layers)
+    for name, variable in variables.items():
         variable.assign(np.array(weights[name]))
+    # Normalization computes with copies of its weights, which are constants in compiled functions.
+    if _statistics(layers) != before:
+        for layer in layers:
+            layer.finalize_state()
+        model.train_function = model.test_function = model.predict_function = None
+
+
+def _statistics(layers: list[Any]) -> list[bytes]:
+    return [array_of(variable).tobytes() for layer in layers for variable in layer.weights]
 
 
 def named_variables(model: keras.Model) -> dict[str, Any]:

@@ -3,10 +3,10 @@
 import sys
 
 from learner import initial_params, load_data, metrics
-from safetensors.numpy import load_file
 
+from metisfl import read_model
 from metisfl_learner.adapters.jax import load_params
 
-params = load_params(initial_params(), load_file(sys.argv[1]))
+params = load_params(initial_params(), read_model(sys.argv[1]))
 x, y = load_data(site=1000)
 print(f"{metrics(params, x, y)['accuracy']:.0%} of {len(y)} new points are right")

@@ -3,12 +3,12 @@
 import sys
 
 from learner import build_model, load_data
-from safetensors.numpy import load_file
 
+from metisfl import read_model
 from metisfl_learner.adapters.keras import load_weights
 
 model = build_model()
-load_weights(model, load_file(sys.argv[1]))
+load_weights(model, read_model(sys.argv[1]))
 x, y = load_data(site=1000)
 predicted = model.predict(x, verbose=0).argmax(axis=1)
 print(f"{(predicted == y).mean():.0%} of {len(y)} new points are right")

@@ -1,0 +1,117 @@
+"""The batches that `fit` gets.
+
+`fit` shuffles by the number of the epoch within one call, and starts at the first batch. If it got the examples as they
+are, all rounds would have the same order, and a task with few steps would never reach the other examples.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import islice
+from typing import Any
+
+import keras
+import numpy as np
+
+from metisfl_learner.adapters.keras.epochs import Span
+from metisfl_learner.adapters.keras.examples import Examples, as_numpy, is_tf_dataset, size_of
+from metisfl_learner.learner import Array, Progress, TrainingTask
+
+
+class TrainingData:
+    """A learner's training examples. Raises ValueError if they cannot be trained on."""
+
+    def __init__(self, examples: Examples) -> None:
+        self.size = size_of("train", examples)
+        self._examples: Any = examples
+        if isinstance(examples, tuple):
+            self._examples = tuple(keras.tree.map_structure(as_numpy, part) for part in examples if part is not None)
+
+    @property
+    def accepts_class_weight(self) -> bool:
+        """`fit` has no class weights for a generator, which is what it gets for a part of a DataLoader."""
+        return isinstance(self._examples, tuple | keras.utils.PyDataset) or is_tf_dataset(self._examples)
+
+    def epoch_batches(self, task: TrainingTask) -> int:
+        """The number of batches in an epoch."""
+        return self.size.batches or -(-self.size.examples // task.batch_size)
+
+    def order(self, task: TrainingTask) -> Iterator[Array]:
+        """For each step of the task, the rows of arrays or the number of a data set's batch."""
+        # Progress is reported by a callback, as `fit` reads ahead.
+        task = replace(task, progress=Progress())
+        if self.size.batches is None:
+            return task.batches(self.size.examples)
+        return replace(task, batch_size=1).batches(self.size.batches)
+
+    def for_fit(self, span: Span, order: Iterator[Array]) -> tuple[dict[str, Any], list[Any]]:
+        """The arguments of `fit` for a span, and callbacks that it needs. `order` is shared by a task's spans."""
+        examples = self._examples
+        if isinstance(examples, tuple):
+            rows = _Rows(examples, order, span)
+            return {"x": rows, "shuffle": False}, [keras.callbacks.LambdaCallback(on_epoch_end=rows.next_epoch)]
+        if span.batches == self.size.batches:
+            return {"x": examples, "shuffle": isinstance(examples, keras.utils.PyDataset)}, []
+        if isinstance(examples, keras.utils.PyDataset):
+            part: Any = _Selection(examples, [int(number) for (number,) in islice(order, span.batches)])
+        elif is_tf_dataset(examples):
+            part = examples.skip(span.start.batch).take(span.batches)
+        else:
+            # Skipped batches must be loaded, which a DataLoader that shuffles does not need.
+            first = 0 if "Random" in type(getattr(examples, "sampler", None)).__name__ else span.start.batch
+            batches = islice(examples, first, first + span.batches)
+            part = (tuple(batch) if isinstance(batch, list) else batch for batch in batches)
+        return {"x": part, "shuffle": False}, []
+
+
+class _Rows(keras.utils.PyDataset):
+    """Arrays, in the batches of `TrainingTask.batches`."""
+
+    def __init__(self, arrays: tuple[Any, ...], order: Iterator[Array], span: Span) -> None:
+        super().__init__()
+        self._arrays = arrays
+        self._order = order
+        self._last_epoch = span.start.epoch + span.epochs - 1
+        self._rows = list(islice(order, span.batches))
+
+    def next_epoch(self, epoch: int, logs: Any) -> None:
+        """Not `on_epoch_end`, which `fit` also calls at other times."""
+        if epoch < self._last_epoch:
+            self._rows = list(islice(self._order, len(self._rows)))
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __getitem__(self, number: int) -> Any:
+        return keras.tree.map_structure(lambda array: _batch_of(array, self._rows[number]), self._arrays)
+
+
+class _Selection(keras.utils.PyDataset):
+    """Some batches of another PyDataset."""
+
+    def __init__(self, source: Any, numbers: list[int]) -> None:
+        super().__init__(source.workers, source.use_multiprocessing, source.max_queue_size)
+        self._source = source
+        self._numbers = numbers
+
+    def __len__(self) -> int:
+        return len(self._numbers)
+
+    def __getitem__(self, number: int) -> Any:
+        return self._source[self._numbers[number]]
+
+    def on_epoch_begin(self) -> None:
+        self._source.on_epoch_begin()
+
+    def on_epoch_end(self) -> None:
+        self._source.on_epoch_end()
+
+
+def _batch_of(array: Any, rows: Array) -> Any:
+    """With the dtype that `fit` gives to arrays."""
+    if array is None:
+        return None
+    batch = array[rows]
+    is_float = batch.dtype.kind == "f" or (batch.dtype == object and not isinstance(batch.flat[0], str | bytes))
+    return batch.astype(np.dtype(keras.config.floatx()), copy=False) if is_float else batch

@@ -1,0 +1,118 @@
+"""Runs a task with `fit`, and keeps the epoch and the learning rate for the next task."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import keras
+import numpy as np
+
+from metisfl_learner.adapters.kept_arrays import KeptArrays
+from metisfl_learner.adapters.keras.batches import TrainingData
+from metisfl_learner.adapters.keras.epochs import Position, Span, spans
+from metisfl_learner.adapters.keras.weights import array_of
+from metisfl_learner.learner import LearnerContext, TaskCancelled, TrainingTask
+
+
+class Fitting:
+    """Calls `fit` so that callbacks see the epochs of one long training."""
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        model: keras.Model,
+        data: TrainingData,
+        callbacks: Sequence[keras.callbacks.Callback],
+        class_weight: Mapping[int, float] | None,
+    ) -> None:
+        if class_weight is not None and not data.accepts_class_weight:
+            raise ValueError("class_weight cannot be used with a DataLoader: let it yield (x, y, sample_weight)")
+        self._model = model
+        self._data = data
+        self._callbacks = callbacks
+        self._class_weight = None if class_weight is None else dict(class_weight)
+        self._kept = KeptArrays(context, "training-position")
+        self._compiled_rate = _rate(model)
+
+    def run(self, task: TrainingTask, learning_rate: float | None) -> tuple[int, Mapping[str, Any]]:
+        """The number of steps, and the logs of the last epoch. Raises TaskCancelled.
+
+        `learning_rate`: None to continue with the rate that callbacks have left.
+        """
+        position, rate = self._restore()
+        if learning_rate is not None:
+            self._model.optimizer.learning_rate = learning_rate
+        elif not has_schedule(self._model):
+            self._model.optimizer.learning_rate = rate
+        epoch_batches = self._data.epoch_batches(task)
+        counter, order = _Counter(task, epoch_batches), self._data.order(task)
+        for span in spans(position, epoch_batches, task.epochs, task.steps):
+            data, callbacks = self._data.for_fit(span, order)
+            counter.span = span
+            self._model.fit(
+                **data,
+                initial_epoch=span.start.epoch,
+                epochs=span.start.epoch + span.epochs,
+                class_weight=self._class_weight,
+                callbacks=[counter, *self._callbacks, *callbacks],
+                verbose=0,
+            )
+            if self._model.stop_training:
+                break
+        task.report(1.0)
+        if learning_rate is None:
+            # The next task begins an unfinished epoch again, and a scheduler must not lower the rate a second time.
+            rate = counter.rate_before_epoch if counter.position.batch else _rate(self._model)
+        self._kept.save([np.array(counter.position), np.array([self._compiled_rate, rate])])
+        return counter.steps, {name: values[-1] for name, values in self._model.history.history.items()}
+
+    def _restore(self) -> tuple[Position, float]:
+        position, (compiled, rate) = self._kept.load([np.array(Position()), np.full(2, self._compiled_rate)])
+        # The user may have compiled the model with another rate since.
+        return Position(*position.tolist()), float(rate) if compiled == self._compiled_rate else self._compiled_rate
+
+
+class _Counter(keras.callbacks.Callback):
+    """Counts steps, reports progress, and ends training when the task is cancelled."""
+
+    span: Span
+
+    def __init__(self, task: TrainingTask, epoch_batches: int) -> None:
+        super().__init__()
+        self._task = task
+        self._epoch_batches = epoch_batches
+        self._steps_in_epoch = 0
+        self.steps = 0
+        self.position = Position()
+        self.rate_before_epoch = 0.0
+
+    def on_epoch_begin(self, epoch: int, logs: Any = None) -> None:
+        self.rate_before_epoch = _rate(self.model)
+        self._steps_in_epoch = 0
+
+    def on_train_batch_end(self, batch: int, logs: Any = None) -> None:
+        # With steps_per_execution, `batch` is the last one of a full execution, even if the epoch had fewer.
+        done = batch + 1 if self.model.steps_per_execution == 1 else min(batch + 1, self.span.batches)
+        self.steps += done - self._steps_in_epoch
+        self._steps_in_epoch = done
+        try:
+            self._task.report(self.steps / (self._task.steps or self._task.epochs * self._epoch_batches))
+        except TaskCancelled:
+            # Not from within `fit`, which would leave the model without its weights on some backends.
+            self.model.stop_training = True
+
+    def on_epoch_end(self, epoch: int, logs: Any = None) -> None:
+        end = self.span.start.batch + self.span.batches
+        self.position = Position(epoch, end) if end < self._epoch_batches else Position(epoch + 1)
+
+
+def has_schedule(model: keras.Model) -> bool:
+    """Whether the optimiser computes its learning rate, instead of having a variable for it."""
+    optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
+    return not isinstance(optimizer._learning_rate, keras.Variable)
+
+
+def _rate(model: keras.Model) -> float:
+    """The learning rate that callbacks can change; 0 if there is none."""
+    return 0.0 if has_schedule(model) else float(array_of(model.optimizer.learning_rate))

@@ -1,0 +1,60 @@
+"""Keras's metrics as a federation's: numbers by name, without an accuracy that does not fit the problem."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import keras
+import numpy as np
+
+from metisfl.wire.limits import MAX_METRICS
+from metisfl_learner.adapters.common import metric_names
+from metisfl_learner.adapters.keras.examples import Examples, as_numpy, targets
+
+ACCURACY = ("accuracy", "acc")
+"""For these names, Keras chooses a metric by the shapes of targets and outputs alone."""
+
+
+def numbers(logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+    """A metric with several values, such as F1Score, gives NAME_mean and, if there is room, NAME_0, NAME_1, …"""
+    arrays = {prefix + name: as_numpy(value).astype(np.float64).ravel() for name, value in logs.items()}
+    found = {name if array.size == 1 else f"{name}_mean": array.mean() for name, array in arrays.items()}
+    for name, array in arrays.items():
+        if 1 < array.size <= MAX_METRICS - len(found):
+            found |= {f"{name}_{index}": value for index, value in enumerate(array)}
+    return metric_names(found)
+
+
+def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
+    """Why the metric "accuracy" is wrong for this model, and what to use instead; None if it is right or absent."""
+    compiled = model._compile_metrics
+    if compiled is None:
+        return None
+    plain, weighted = _has_accuracy(compiled._user_metrics), _has_accuracy(compiled._user_weighted_metrics)
+    loss = model.loss
+    name = loss if isinstance(loss, str) else getattr(loss, "__name__", type(loss).__name__)
+    options = getattr(loss, "_fn_kwargs", {})
+    if (plain or weighted) and name.lower().startswith(("binary", "bce")):
+        last_activation = getattr(model.layers[-1], "activation", None) if model.layers else None
+        logits = options.get("from_logits") and last_activation is not keras.activations.sigmoid
+        remedy = f"use keras.metrics.BinaryAccuracy('accuracy', threshold={0.0 if logits else 0.5})"
+        for y in targets(examples):
+            if y.ndim == 1 or y.shape[-1] == 1:
+                return f"it compares logits with 0.5; {remedy}" if logits else None
+            if not np.allclose(y.sum(axis=-1), 1, atol=1e-2):
+                return f"it assumes one class for each example, and the targets are multi-label; {remedy}"
+    ignored = options.get("ignore_class")
+    if plain and ignored is not None and not _has_mask(model) and any((y == ignored).any() for y in targets(examples)):
+        return "it counts ignored labels; use weighted_metrics=['accuracy'], with a sample_weight of 0 for them"
+    return None
+
+
+def _has_accuracy(metrics: Any) -> bool:
+    return any(isinstance(metric, str) and metric in ACCURACY for metric in keras.tree.flatten(metrics))
+
+
+def _has_mask(model: keras.Model) -> bool:
+    """Metrics leave out masked positions, which usually are those with ignored labels."""
+    layers = model._flatten_layers()
+    return any(isinstance(layer, keras.layers.Masking) or getattr(layer, "mask_zero", False) for layer in layers)
