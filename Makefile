@@ -93,12 +93,14 @@ adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transforme
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers.py tests/frameworks/test_fine_tuning.py \
 		tests/frameworks/test_lightning.py $(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers) \
 		tests/conformance/test_numpy.py tests/conformance/test_sklearn.py
-	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py
-	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py
+	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py tests/conformance/test_keras.py
+	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py tests/conformance/test_flower.py
 
 frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow and a pretrained model
 	$(BIN)/python -m pytest -m slow tests/frameworks/test_fine_tuning.py
-	for backend in tensorflow jax; do KERAS_BACKEND=$$backend $(BIN)/python -m pytest tests/frameworks/test_keras.py || exit 1; done
+	for backend in tensorflow jax; do \
+		KERAS_BACKEND=$$backend $(BIN)/python -m pytest tests/frameworks/test_keras.py tests/conformance/test_keras.py || exit 1; \
+	done
 
 integration: $(READY) ## Real processes on loopback
 	$(BIN)/python -m pytest -m "not slow" tests/integration

@@ -88,6 +88,9 @@ class LearnerContext:
     """Whether adapters seed the global generators from the round and the partition, which the controller knows, so that
     training is reproducible. Otherwise, the operating system seeds them."""
 
+    all_trainable: bool = field(default=False, kw_only=True)
+    """The federation already has a model, and it has no `not_trainable` tensors."""
+
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)

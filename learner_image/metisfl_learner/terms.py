@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from types import MappingProxyType
 
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -29,6 +29,8 @@ class Terms:
     secure_aggregation: pb.SecureAggregation | None
     table: str = ""
     """`spec.table` as JSON."""
+    all_trainable: bool = field(default=False, compare=False, kw_only=True)
+    """Not compared, as it changes when the federation gets its version 0."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:
@@ -48,6 +50,7 @@ class Terms:
             earlier_uids=tuple(response.earlier_uids),
             parameters=MappingProxyType(dict(response.parameters)),
             partition=PartitionPlace(response.partition.index, response.partition.count),
+            all_trainable=response.all_trainable,
             evaluator=response.evaluator,
             transport=transport,
             table=response.table,
@@ -56,4 +59,5 @@ class Terms:
 
     def differences(self, other: Terms) -> list[str]:
         """Names of the fields that differ."""
-        return [each.name for each in fields(self) if getattr(self, each.name) != getattr(other, each.name)]
+        compared = (each.name for each in fields(self) if each.compare)
+        return [name for name in compared if getattr(self, name) != getattr(other, name)]

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
+import metisfl
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 
-from flwr.app import Array, ArrayRecord, Context, Message, MetricRecord, RecordDict
+from flwr.app import Array, ArrayRecord, Context, Error, Message, MetricRecord, RecordDict
 from flwr.client import NumPyClient
 from flwr.clientapp import ClientApp
 
@@ -165,3 +170,150 @@ def test_cancelled_task_is_not_begun(make_context: Make) -> None:
     progress.cancel()
     with pytest.raises(TaskCancelled):
         learner.train(learner.initial_weights(), task(progress=progress))
+
+
+def test_state_survives_a_restart_and_a_repeated_round_counts_once(make_context: Make, tmp_path: Path) -> None:
+    calls = []
+    for number in (1, 2, 2, 3):
+        context = replace(make_context(), state_dir=tmp_path)
+        learner = FlowerLearner(context, app, START)
+        context.timeline.enter(pb.Task(kind=pb.TASK_KIND_TRAIN, round=number, model_version=number - 1))
+        learner.evaluate_before_training(START, task(number))
+        calls.append(learner.train(START, task(number)).metrics["calls"])
+    assert calls == [1, 2, 2, 3]
+
+
+def test_state_has_the_evaluations_but_not_the_trial(make_context: Make) -> None:
+    counting = ClientApp()
+
+    @counting.evaluate()
+    def count(message: Message, context: Context) -> Message:
+        context.state.setdefault("seen", MetricRecord({"num-examples": 1, "calls": 0}))["calls"] += 1
+        return Message(RecordDict({"metrics": context.state["seen"]}), reply_to=message)
+
+    learner = FlowerLearner(make_context(), counting, START)
+    assert [learner.evaluate(START).metrics["calls"] for _ in range(2)] == [1, 2]
+
+
+ONES, ZEROS, KERNEL = np.ones(3), np.zeros(3), np.ones((3, 3))
+
+
+@pytest.mark.parametrize(
+    ("weights", "given", "expected"),
+    [
+        ({"bn.weight": ONES, "bn.running_var": ONES, "running_mean_gate.bias": ONES}, (), ["bn.running_var"]),
+        (ArrayRecord({"bn/moving_mean:0": Array(ZEROS), "scale": Array(ONES)}), (), ["bn/moving_mean:0"]),
+        ([KERNEL, 2 * ONES, ONES, ONES, 3 * ONES, np.array(7), KERNEL], (), ["3", "4", "5"]),
+        ([KERNEL, ZEROS, ONES, ZEROS, ZEROS, ONES, KERNEL], (), ["4", "5"]),
+        ([KERNEL, ZEROS, ONES, ZEROS, KERNEL, ZEROS], [2], ["2"]),
+    ],
+    ids=["state_dict", "ArrayRecord", "list of PyTorch", "list of Keras", "given"],
+)
+def test_buffers_are_not_trainable(make_context: Make, weights: Any, given: Any, expected: list[str]) -> None:
+    assert FlowerLearner(make_context(), NumPyClient(), weights, not_trainable=given).not_trainable == expected
+
+
+def test_unknown_buffer_is_refused(make_context: Make) -> None:
+    with pytest.raises(ValueError, match="not_trainable has 'mean', which is not"):
+        FlowerLearner(make_context(), app, START, not_trainable=["mean"])
+
+
+class Returns(NumPyClient):
+    def __init__(self, change: Callable[[Any], Any]) -> None:
+        self.change = change
+
+    def fit(self, parameters: Any, config: Any) -> Any:
+        return self.change(parameters), 1, {}
+
+
+def as_float32(arrays: Any) -> Any:
+    return [np.asarray(array + 1, np.float32) for array in arrays]
+
+
+def test_results_get_the_models_dtypes(make_context: Make) -> None:
+    learner = FlowerLearner(make_context(), Returns(as_float32), [ZEROS, np.array(4)])
+    weights, counter = learner.train(learner.initial_weights(), task()).weights.values()
+    assert (weights.dtype, weights.tolist(), counter.dtype, counter) == (np.float64, [1, 1, 1], np.int64, 5)
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (lambda arrays: [arrays[0] + 0.5], "array '0' that do not fit its dtype, int64"),
+        (lambda arrays: arrays * 2, "returned 2 arrays, and the model has 1"),
+    ],
+)
+def test_results_that_do_not_fit_the_model_are_refused(make_context: Make, change: Any, message: str) -> None:
+    learner = FlowerLearner(make_context(), Returns(change), [np.zeros(2, np.int64)])
+    with pytest.raises(ValueError, match=message):
+        learner.train(learner.initial_weights(), task())
+
+
+def test_error_of_the_app_is_raised_with_its_reason(make_context: Make) -> None:
+    failing = ClientApp()
+    failing.train()(lambda message, context: Message(Error(7, "no data today"), reply_to=message))
+    with pytest.raises(RuntimeError, match="train function returned error 7: no data today"):
+        FlowerLearner(make_context(), failing, START).train(START, task())
+
+
+@pytest.mark.parametrize("divides", [False, True])
+@pytest.mark.parametrize(("examples", "at_first", "in_a_task"), [(120, 120, 100), (40, 40, 40), (5, 5, 5)])
+def test_client_that_drops_incomplete_batches_is_evaluated(
+    make_context: Make, divides: bool, examples: int, at_first: int, in_a_task: int
+) -> None:
+    class WholeBatches(NumPyClient):
+        def evaluate(self, parameters: Any, config: Any) -> Any:
+            batches = examples // config["batch_size"]
+            return 1 / batches if divides else 0.5, batches * config["batch_size"], {}
+
+    learner = FlowerLearner(make_context(), WholeBatches(), START)
+    assert learner.test_examples == at_first
+    assert learner.evaluate_before_training(START, task(batch_size=50)).examples == in_a_task
+
+
+def federate(learner: type[FlowerLearner], output: Path, aggregation: Any, **options: Any) -> Any:
+    spec = {
+        "learner": {"entrypoint": "unused:Unused"},
+        "aggregation": aggregation,
+        "termination": {"maxRounds": 2},
+        "learnerGroups": [{"name": "site", "replicas": 1}],
+    }
+    federation = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}, "spec": spec}
+    return metisfl.run(federation, learner, output=output, progress=False, **options)
+
+
+def with_batch_norm(*, marks_buffers: bool) -> type[FlowerLearner]:
+    """Eleven parameters and PyTorch's statistics. Training divides all floats by 10.
+
+    Without `marks_buffers`, the learner has the layout of earlier releases, and its process ends in round 2.
+    """
+
+    class Divides(NumPyClient):
+        def fit(self, parameters: Any, config: Any) -> Any:
+            if not marks_buffers and config["server_round"] == 2:
+                os._exit(1)
+            return [array / 10 if array.ndim else array for array in parameters], 1, {}
+
+    class Site(FlowerLearner):
+        def __init__(self, context: LearnerContext) -> None:
+            parameters = [np.zeros(length, np.float32) for length in range(1, 12)]
+            super().__init__(context, Divides(), [*parameters, np.zeros(3), np.ones(3), np.array(0)])
+            if not marks_buffers:
+                self.not_trainable = []
+
+    return Site
+
+
+def test_federation_keeps_the_order_and_keeps_buffers_from_the_server_optimizer(tmp_path: Path) -> None:
+    model = federate(with_batch_norm(marks_buffers=True), tmp_path, {"serverOptimizer": {"type": "Momentum"}}).model
+    assert list(model) == [str(index) for index in range(14)]
+    assert [array.size for array in model.values()] == [*range(1, 12), 3, 3, 1]
+    assert model["12"] == pytest.approx([0.01] * 3)
+
+
+def test_federation_that_began_with_trainable_buffers_can_be_resumed(tmp_path: Path) -> None:
+    with pytest.raises(metisfl.RunError, match="ProcessFailed"):
+        federate(with_batch_norm(marks_buffers=False), tmp_path, {})
+    result = federate(with_batch_norm(marks_buffers=True), tmp_path, {}, resume=True)
+    assert result.model["12"] == pytest.approx([0.01] * 3)
+    assert [warning.reason for warning in result.warnings] == ["BuffersTrainable"]

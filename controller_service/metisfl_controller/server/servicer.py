@@ -65,6 +65,7 @@ class Servicer:
             self._audit.record(Action.JOIN_REFUSED, name, context.peer(), str(error))
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
         self._audit.record(Action.JOINED, name, context.peer())
+        layout = self._conductor.committed.layout
         terms = pb.JoinResponse(
             learner_id=learner.id,
             lease=pb.Lease(
@@ -77,6 +78,7 @@ class Servicer:
             federation=self._conductor.federation.metadata.name,
             federation_uid=self._conductor.uid,
             earlier_uids=self._conductor.committed.store.earlier_uids,
+            all_trainable=layout is not None and all(tensor.trainable for tensor in layout.tensors),
             evaluator=learner.evaluator,
             capabilities=announced(),
             table=table_of(self._conductor.federation.spec),

@@ -132,6 +132,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         fixed_seeds=settings.fixed_seeds,
         timeline=Timeline(terms.earlier_uids),
         tables=TableAccess(terms.table),
+        all_trainable=terms.all_trainable,
     )
     return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 

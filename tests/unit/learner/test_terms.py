@@ -7,7 +7,12 @@ from metisfl.proto.v1 import model_pb2
 from metisfl_learner.terms import Terms
 
 USUAL = {"codec": model_pb2.CODEC_FLOAT32, "topk_fraction": 0.5}
-CONNECTION = {"group_settings": "{}", "lease": pb.Lease(id="other"), "capabilities": [pb.CAPABILITY_IDENTITY_KEYS]}
+CONNECTION = {
+    "all_trainable": True,
+    "group_settings": "{}",
+    "lease": pb.Lease(id="other"),
+    "capabilities": [pb.CAPABILITY_IDENTITY_KEYS],
+}
 OTHER = {
     "learner_id": "other",
     "parameters": {"data": "other"},

@@ -345,6 +345,7 @@ class JoinResponse(_message.Message):
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     SECURE_AGGREGATION_FIELD_NUMBER: _builtins.int
     EARLIER_UIDS_FIELD_NUMBER: _builtins.int
+    ALL_TRAINABLE_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
     TABLE_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
@@ -364,6 +365,8 @@ class JoinResponse(_message.Message):
     """Downloads and training results have a second section, "control", with SCAFFOLD's control variates."""
     evaluator: _builtins.bool
     """This learner only evaluates, and needs no training data."""
+    all_trainable: _builtins.bool
+    """The federation has a model, and all of its tensors are trainable. Earlier releases sent Flower's buffers like that."""
     group_settings: _builtins.str
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
     "aggregation.clipNorm" to values (metisfl.federation.inheritance).
@@ -409,12 +412,13 @@ class JoinResponse(_message.Message):
         capabilities: _abc.Iterable[Global___Capability.ValueType] | None = ...,
         secure_aggregation: Global___SecureAggregation | None = ...,
         earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
+        all_trainable: _builtins.bool = ...,
         group_settings: _builtins.str = ...,
         table: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, TypeAlias
 
-import numpy as np
 from flwr.app import ConfigRecord, Context, Message, MessageType, Metadata, MetricRecord, RecordDict
 from flwr.client import Client, NumPyClient
 from flwr.clientapp import ClientApp
 
-from metisfl_learner.adapters.common import EVALUATION_BATCH, metric_names, seed_generators
+from metisfl_learner.adapters.common import metric_names, seed_generators
+from metisfl_learner.adapters.flower.kept_state import KeptState
 from metisfl_learner.adapters.flower.records import ClientRecords, FunctionRecords, Records, Reply
+from metisfl_learner.adapters.flower.weights import Model, buffers, by_name, in_dtypes_of
 from metisfl_learner.learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 
 Config: TypeAlias = dict[str, bool | int | float | str]
@@ -23,12 +24,17 @@ Config: TypeAlias = dict[str, bool | int | float | str]
 _NODE = 1
 """Flower numbers servers, clients and runs. Here, a client has one of each."""
 
+_BATCH_WITHOUT_TASK = 8
+"""The batch size of evaluations until a task of training has named one. It is small, so that it fits."""
+
 
 class FlowerLearner(Learner):
     """A learner around a client of Flower: a ClientApp, a NumPyClient or a Client.
 
     `weights` is the model before training: arrays or tensors by name, such as the state_dict of a new model, or a list.
-    Without it, the client's `get_parameters` is asked.
+    Without it, the client's `get_parameters` is asked. `not_trainable` has the names or indices of buffers, which
+    server optimisers must leave alone; those of batch normalisation are found without it. `context.state` is kept like
+    all state of a learner.
 
     The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions", and its
     settings as `config` says. It trains for whole epochs: steps are rounded to them. FedProx is for its own code to do:
@@ -47,21 +53,31 @@ class FlowerLearner(Learner):
         self,
         context: LearnerContext,
         client: ClientApp | NumPyClient | Client,
-        weights: Mapping[str, Any] | Sequence[Any] | None = None,
+        weights: Model | None = None,
+        *,
+        not_trainable: Collection[str | int] = (),
     ) -> None:
         super().__init__(context)
         self._app = client if isinstance(client, ClientApp) else ClientApp(lambda context: _as_client(client))
         self._records = _records_of(self._app)
         place = context.partition
         node = {"partition-id": place.index, "num-partitions": place.count}
-        # One for all tasks: clients keep what they remember in its `state`.
         self._context = Context(_NODE, _NODE, node, state=RecordDict(), run_config={})
+        self._kept = KeptState(context)
         self._examples = 0
-        self._task = TrainingTask(round=0, epochs=1, batch_size=EVALUATION_BATCH, learning_rate=0.0, seed=0)
-        self._weights = _by_name(self._own_weights() if weights is None else weights)
+        self._task = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
+        self._weights = by_name(self._own_weights() if weights is None else weights)
         if not self._weights:
             raise ValueError("there is no model to begin with: give `weights`, such as the state_dict of a new model")
-        self.test_examples = self._ask(MessageType.EVALUATE, self._weights).examples
+        self.not_trainable = buffers(self._weights, not_trainable)
+        if self.not_trainable and context.all_trainable:
+            self.not_trainable = []
+            context.warn(
+                "BuffersTrainable",
+                "this federation began with a model whose buffers count as parameters, so a server optimizer or a "
+                "lossy codec would change them; to use those, start a new federation with this model as initialModel",
+            )
+        self.test_examples = self._evaluation(self._weights).examples
 
     def initial_weights(self) -> Weights:
         return self._weights
@@ -70,13 +86,20 @@ class FlowerLearner(Learner):
         task.report(0.0)
         seed_generators(self.context, task)
         self._task = task = self._in_epochs(task)
-        reply = self._ask(MessageType.TRAIN, weights)
+        reply = self._ask(MessageType.TRAIN, weights, task)
+        trained = in_dtypes_of(weights, reply.weights)
+        self._kept.save(self._context.state, trained=True)
         self._examples = reply.examples
         batches = task.batch_count(reply.examples)
-        return TrainingResult(reply.weights, reply.examples, batches, _numbers(reply.metrics), task.epochs)
+        return TrainingResult(trained, reply.examples, batches, _numbers(reply.metrics), task.epochs)
+
+    def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
+        self._task = replace(self._task, batch_size=task.batch_size)
+        return self.evaluate(weights)
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        reply = self._ask(MessageType.EVALUATE, weights)
+        reply = self._evaluation(weights)
+        self._kept.save(self._context.state, trained=False)
         return Evaluation(reply.examples, _numbers(reply.metrics))
 
     def config(self, task: TrainingTask) -> Config:
@@ -103,9 +126,17 @@ class FlowerLearner(Learner):
         epochs = round(task.steps * task.batch_size / self._examples) if self._examples else 1
         return replace(task, steps=None, epochs=max(epochs, 1))
 
-    def _ask(self, kind: str, weights: Weights) -> Reply:
-        config = self.config(self._task)
-        self._context.run_config = config
+    def _evaluation(self, weights: Weights) -> Reply:
+        """A client that drops incomplete batches, and has fewer examples than one batch, gets batches of 1."""
+        with suppress(ZeroDivisionError):
+            reply = self._ask(MessageType.EVALUATE, weights, self._task)
+            if reply.examples:
+                return reply
+        return self._ask(MessageType.EVALUATE, weights, replace(self._task, batch_size=1))
+
+    def _ask(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
+        config = self.config(task)
+        self._context.run_config, self._context.state = config, self._kept.load()
         content = self._send(kind, self._records.request(kind, weights, config))
         return self._records.reply(kind, content, weights)
 
@@ -113,6 +144,7 @@ class FlowerLearner(Learner):
         """Those of `get_parameters`; none if the client does not have it."""
         if not isinstance(self._records, ClientRecords):
             return []
+        self._context.run_config = self.config(self._task)
         content = self._send("get_parameters", RecordDict({"getparametersins.config": ConfigRecord()}))
         if content["getparametersres.status"]["code"]:
             return []
@@ -131,7 +163,12 @@ class FlowerLearner(Learner):
             ttl=float("inf"),
             message_type=kind,
         )
-        return self._app(Message(content=content, metadata=metadata), self._context).content
+        reply = self._app(Message(content=content, metadata=metadata), self._context)
+        if reply.has_error():
+            raise RuntimeError(
+                f"the ClientApp's {kind} function returned error {reply.error.code}: {reply.error.reason}"
+            )
+        return reply.content
 
 
 def _as_client(client: NumPyClient | Client) -> Client:
@@ -152,11 +189,6 @@ def _records_of(app: ClientApp) -> Records:
     with suppress(ValueError):  # it has one
         register(evaluate)
     return FunctionRecords()
-
-
-def _by_name(weights: Mapping[str, Any] | Sequence[Any]) -> Weights:
-    named = weights if isinstance(weights, Mapping) else {str(place): array for place, array in enumerate(weights)}
-    return {name: np.array(array) for name, array in named.items()}
 
 
 def _value(text: str) -> bool | int | float | str:

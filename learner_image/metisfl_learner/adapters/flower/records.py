@@ -72,6 +72,8 @@ class ClientRecords:
         if kind == MessageType.EVALUATE:
             return Reply(examples, {"loss": content[f"{name}.loss"]["loss"], **metrics}, {})
         arrays = content[f"{name}.parameters"].to_numpy_ndarrays()
+        if len(arrays) != len(names):
+            raise ValueError(f"the client's fit returned {len(arrays)} arrays, and the model has {len(names)}")
         return Reply(examples, metrics, dict(zip(names, arrays, strict=True)))
 
 

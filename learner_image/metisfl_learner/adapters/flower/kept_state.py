@@ -1,0 +1,32 @@
+"""What a client keeps in `context.state`, from one task to the next."""
+
+from __future__ import annotations
+
+import numpy as np
+from flwr.app import RecordDict
+from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
+from flwr.proto.recorddict_pb2 import RecordDict as RecordDictMessage
+
+from metisfl_learner.checkpoints import Checkpoints
+from metisfl_learner.learner import LearnerContext
+
+
+class KeptState:
+    """In the learner's state directory, or in memory without one. The format is that of Flower's own messages."""
+
+    def __init__(self, context: LearnerContext) -> None:
+        # It may contain trained tensors, such as a personal head.
+        self._store = Checkpoints(context, "client-state", essential=True)
+        self._loaded = b""
+
+    def load(self) -> RecordDict:
+        """The state that the task in progress starts from."""
+        stored = self._store.load(None)
+        self._loaded = b"" if stored is None else stored.tobytes()
+        return recorddict_from_proto(RecordDictMessage.FromString(self._loaded))
+
+    def save(self, state: RecordDict, *, trained: bool) -> None:
+        """Each training has a checkpoint, which replaces that of an earlier try. Evaluations rarely change anything."""
+        content = recorddict_to_proto(state).SerializeToString(deterministic=True)
+        if trained or content != self._loaded:
+            self._store.save(np.frombuffer(content, np.uint8))
