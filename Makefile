@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -61,7 +61,7 @@ apiserver: $(READY)
 test: $(READY) lint apiserver ## Lint, types, unit, chart and operator tests, and a few real runs (ten minutes)
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(QUICK)
 
-test-full: test processes browser frameworks e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+test-full: test processes browser frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 processes: $(READY) ## The integration and fault tests that `make test` leaves out
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults
@@ -101,6 +101,11 @@ frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow and a pretrained 
 	for backend in tensorflow jax; do \
 		KERAS_BACKEND=$$backend $(BIN)/python -m pytest tests/frameworks/test_keras.py tests/conformance/test_keras.py || exit 1; \
 	done
+
+# Ray contacts outside addresses by default, so the test runs it in a network namespace with only loopback.
+ray: $(READY) ## Simulate on a Ray cluster of two nodes, one of which is killed (Linux)
+	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[ray]'
+	$(PYTEST) tests/ray
 
 integration: $(READY) ## Real processes on loopback
 	$(BIN)/python -m pytest -m "not slow" tests/integration

@@ -32,6 +32,7 @@ nav:
       - Aggregation: aggregation.md
       - Robust aggregation: robustness.md
       - Your own rules and selection: extensions.md
+      - Simulation: simulation.md
       - Codecs: codecs.md
   - Operate:
       - Live view: live-view.md

@@ -32,7 +32,7 @@ from metisfl_controller.aggregation.compiler_process import CompilerProcess
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.memory import ModelMemory, default_budget
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots
-from metisfl_controller.clock import steady_clock
+from metisfl_controller.clock import Clock, steady_clock
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
@@ -41,6 +41,7 @@ from metisfl_controller.configuration import Configuration, ConfigurationFiles, 
 from metisfl_controller.memory_limit import available_memory
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.open_files import max_connections, max_rest_connections
+from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.security.api import TokenGuard, security_routes, token_source
 from metisfl_controller.security.setup import Security
 from metisfl_controller.server.actions import action_routes, possible_actions
@@ -94,6 +95,45 @@ async def serve(
     federation = configuration.federation
     uid = settings.federation_uid or _stored_uid(settings.state_dir, new=settings.adopt_state)
     log = log.bind(federation=federation.metadata.name)
+    conductor = await create_conductor(settings, configuration, uid, clock, log, compiler)
+    try:
+        await conductor.start()
+        _tune_garbage_collector()
+        security = Security.open(settings, federation.spec, uid, clock, log)
+
+        async def amend(changed: Configuration) -> None:
+            await security.amend(settings, changed.federation.spec)
+            conductor.amend(changed)
+            conductor.connections.end_revoked(security.ledger.revoked)
+
+        background_tasks = [
+            asyncio.create_task(follow(files, configuration, amend, log)),
+            asyncio.create_task(security.audit.run()),
+        ]
+        try:
+            await _serve_until_stopped(conductor, security, settings, log, stop, background_tasks)
+        finally:
+            for task in background_tasks:
+                task.cancel()
+            await security.close()
+    finally:
+        await conductor.close()
+
+
+async def create_conductor(
+    settings: Settings,
+    configuration: Configuration,
+    uid: str,
+    clock: Clock,
+    log: ContextLogger,
+    compiler: CompilerProcess | None = None,
+    *,
+    registry: Registry | None = None,
+    plan: Plan | None = None,
+) -> Conductor:
+    """A conductor with the state in `settings.state_dir`, which the caller starts and closes. A simulation has its own
+    `registry` and `plan`, because only some of its learners are connected. Raises StateError and OSError."""
+    federation = configuration.federation
     aggregation = federation.spec.aggregation
     # First, because it may fail, and what follows starts threads.
     store = Store(
@@ -130,42 +170,21 @@ async def serve(
         raise
     newest = committed.latest.version if committed.latest else None
     request = read_request(settings.state_dir, newest) if spec.parent else None
-    conductor = Conductor(
+    return Conductor(
         configuration=configuration,
         uid=uid,
-        registry=Registry.of(federation.spec, configuration.plan, settings.lease_seconds),
+        registry=registry or Registry.of(federation.spec, configuration.plan, settings.lease_seconds),
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
         uploads=Uploads(memory, log),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log),
         clock=clock,
+        plan=plan,
         log=log,
         open_given_model=_given_model(federation, settings, memory.directory, log),
         requested=RequestedRound.stored(request, clock()) if request else None,
     )
-    try:
-        await conductor.start()
-        _tune_garbage_collector()
-        security = Security.open(settings, federation.spec, uid, clock, log)
-
-        async def amend(changed: Configuration) -> None:
-            await security.amend(settings, changed.federation.spec)
-            conductor.amend(changed)
-            conductor.connections.end_revoked(security.ledger.revoked)
-
-        background_tasks = [
-            asyncio.create_task(follow(files, configuration, amend, log)),
-            asyncio.create_task(security.audit.run()),
-        ]
-        try:
-            await _serve_until_stopped(conductor, security, settings, log, stop, background_tasks)
-        finally:
-            for task in background_tasks:
-                task.cancel()
-            await security.close()
-    finally:
-        await conductor.close()
 
 
 def _given_model(

@@ -1,6 +1,7 @@
 """What the controller, the learners and the operator share: the Federation object, the wire, the command line.
 
-`metisfl.run` runs a federation from Python, and `metisfl.read_model` reads a trained model.
+`metisfl.run` runs a federation from Python, `metisfl.simulate` simulates one, and `metisfl.read_model` reads a trained
+model.
 """
 
 from __future__ import annotations
@@ -34,4 +35,9 @@ def __getattr__(name: str) -> Any:
         from metisfl.wire import model_files
 
         return model_files.read_model
+    if name == "simulate":
+        from importlib import import_module
+
+        # By name, because that package is built on this one.
+        return import_module("metisfl_simulation.python_api").simulate
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

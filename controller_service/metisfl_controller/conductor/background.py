@@ -28,6 +28,13 @@ class Background:
         if self._failure.done():
             self._failure.result()
 
+    async def settle(self) -> None:
+        """Wait for running tasks, and for those that they start. Raises the error of a task."""
+        while self._tasks and not self._failure.done():
+            await asyncio.wait(self._tasks, return_when=asyncio.FIRST_EXCEPTION)
+        if self._failure.done():
+            self._failure.result()
+
     async def finish(self, seconds: float) -> None:
         """Wait for running tasks, but not longer than `seconds`."""
         if self._tasks:

@@ -82,9 +82,11 @@ class Conductor:
         log: ContextLogger,
         open_given_model: Callable[[], Awaitable[BinaryIO]] | None = None,
         requested: RequestedRound | None = None,
+        plan: Plan | None = None,
     ) -> None:
         """`open_given_model`: opens the initial model, if it does not come from a learner. Raises GivenModelError.
-        `requested`: the round that an aggregator requested from an earlier controller."""
+        `requested`: the round that an aggregator requested from an earlier controller. `plan`: replaces that of the
+        configuration."""
         federation = configuration.federation
         self.federation = federation
         """The federation in effect. Changes take effect in the next round."""
@@ -152,7 +154,7 @@ class Conductor:
         """The run has ended, but it only becomes Complete after its model has been copied to spec.output, or if that
         takes too long."""
         number = incarnation(committed.incarnation, clock())
-        self.machine = Machine(Plan.of(federation.spec, configuration.plan.room), uid, number, resumed, clock())
+        self.machine = Machine(plan or Plan.of(federation.spec, configuration.plan.room), uid, number, resumed, clock())
         self.requests = RoundRequests(
             requested, self.machine, self._versions, self._handle, self._background, clock, log
         )
@@ -233,10 +235,18 @@ class Conductor:
             if self.uploads.failure is not None:
                 raise self.uploads.failure
             self.connections.end_expired()
-            self._handle(m.Tick())
+            self.tick()
             if self.committed.warnings.has_new_entries:
                 self._background.start(self.committed.save_warnings())
             update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
+
+    def tick(self) -> None:
+        """Time has passed."""
+        self._handle(m.Tick())
+
+    async def settle(self) -> None:
+        """For a simulation, instead of `run`: wait until all commands have been executed. Raises as `run` does."""
+        await self._background.settle()
 
     async def close(self) -> None:
         """Wait for pending commits, then release threads and files."""

@@ -103,6 +103,7 @@ class Connections:
         layout: Layout,
         unsent: UnsentTensors = ALL_SENT,
         names: InputNames = NO_NAMES,
+        outbox: asyncio.Queue[pb.Task | Exception] | None = None,
     ) -> TaskStream:
         """The learner is ready for tasks. Raises StreamRefusedError if its model does not match the federation's."""
         learner.layout, learner.unsent, learner.input_names = layout, unsent, names
@@ -119,7 +120,7 @@ class Connections:
         learner.ready = learner.has_been_ready = True
         learner.message, learner.unresponsive = "", False
         self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
-        stream = self._streams[learner.id] = TaskStream(learner)
+        stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
         self.log.info(
             "ready",
             extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},

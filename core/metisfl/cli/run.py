@@ -132,7 +132,7 @@ def run(
         raise click.UsageError(str(error)) from error
     except DiskError as error:
         hint = f"; after fixing this, continue with: {resume_command}" if folder.federation.exists() else ""
-        raise _DiskFailed(f"{error}{hint}") from error
+        raise DiskFailed(f"{error}{hint}") from error
     except OSError as error:
         raise click.ClickException(f"the run cannot continue: {error}") from error
     _print_result(console, folder, outcome, resume_command)
@@ -156,7 +156,7 @@ def _without_pydantic_plugins() -> Iterator[None]:
             os.environ[variable] = before
 
 
-class _DiskFailed(click.ClickException):
+class DiskFailed(click.ClickException):
     exit_code = 3
 
 

@@ -13,7 +13,7 @@ from metisfl.entrypoints import suggest_entrypoint
 from metisfl.host.disks import disk_errors
 from metisfl.host.platforms import usable_processors
 from metisfl.local.browser import open_page
-from metisfl.local.folder.run_folder import RunFolder, new_folder
+from metisfl.local.folder.run_folder import RunFolder, RunFolderError, new_folder
 from metisfl.local.inputs.data_paths import with_data_paths
 from metisfl.local.inputs.initial_model import with_initial_model
 from metisfl.local.plan import HostSettings
@@ -92,6 +92,8 @@ class Definition:
             if opens and (problem := open_page(address)):
                 display.note(f"the web page was not opened: {problem}")
 
+        if resume and folder.simulation.exists():
+            raise RunFolderError(f"{folder.root} contains a simulation; continue it with `metisfl simulate`")
         uid = folder.prepare(self.federation, resume, archive)
         with disk_errors(folder.root):
             if self.source:

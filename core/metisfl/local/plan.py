@@ -20,7 +20,7 @@ LOOPBACK = "127.0.0.1"
 ANY_PORT = f"{LOOPBACK}:0"
 
 # Variables for the number of threads of NumPy, scikit-learn and PyTorch, then TensorFlow, then JAX.
-_THREAD_VARIABLES = (
+THREAD_VARIABLES = (
     "OMP_NUM_THREADS",
     "OPENBLAS_NUM_THREADS",
     "MKL_NUM_THREADS",
@@ -100,7 +100,7 @@ def learners_environment(federation: Federation, host: HostSettings) -> dict[str
     )
     threads = str(max(1, host.processors // max(1, count)))
     base = _base(host)
-    limits = {name: base.get(name, threads) for name in _THREAD_VARIABLES}
+    limits = {name: base.get(name, threads) for name in THREAD_VARIABLES}
     entrypoint = federation.spec.learner.entrypoint
     return base | {
         **limits,

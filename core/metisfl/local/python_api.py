@@ -17,7 +17,7 @@ from metisfl.host.extras import LOCAL, lacking
 from metisfl.local.definition import Definition, DefinitionError
 from metisfl.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl.local.inputs.learner_code import LearnerCodeError, code_of, learner_of_program, program_paths
-from metisfl.local.results.outcome import result_lines, shown_path
+from metisfl.local.results.outcome import Outcome, result_lines, shown_path
 from metisfl.local.results.record import RunRecord
 from metisfl.local.results.result import BestModel, RunResult, as_data_frame, metrics_table
 from metisfl.local.session import Limits
@@ -69,7 +69,7 @@ def run(
         raise RunError("resume=True continues the run in output, and archive starts another one: choose one")
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
-        definition = _definition(source, learner, overrides or {})
+        definition = definition_of(source, learner, overrides or {})
         folder = RunFolder(
             Path(output or definition.new_output()).absolute(), given=source if isinstance(source, Path) else None
         )
@@ -92,6 +92,11 @@ def run(
         raise KeyboardInterrupt(summary)
     if not outcome.complete or outcome.model is None or outcome.report is None:
         raise RunError(summary)
+    return result_of(outcome, folder, summary)
+
+
+def result_of(outcome: Outcome, folder: RunFolder, summary: str) -> RunResult:
+    """The result of a federation that is complete."""
     record = RunRecord.model_validate_json(folder.summary.read_bytes())
     best, file = outcome.best, outcome.best_model
     return RunResult(
@@ -99,15 +104,15 @@ def run(
         rounds=outcome.rounds,
         seconds=outcome.seconds,
         folder=folder.root,
-        model_file=outcome.model,
-        report=outcome.report,
+        model_file=folder.model,
+        report=folder.report,
         summary=summary,
         warnings=list(outcome.warnings),
         best=BestModel(best.version, best.metric, best.value, file) if best and file else None,
     )
 
 
-def _definition(
+def definition_of(
     federation: Path | Mapping[str, Any], learner: type | None, overrides: Mapping[str, object]
 ) -> Definition:
     """Raises DefinitionError and LearnerCodeError."""

@@ -75,7 +75,7 @@ def run_federation(
                     session.close()
                     restarts = supervisor.restarts()
                     group.stop(limits.stop, lambda: interrupts.impatient)
-            return _conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
+            return conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
         except Interrupted as interrupt:
             latest = session.latest if session else None
             shown = _by_shown_name(latest) if latest else {}
@@ -109,7 +109,7 @@ def _drive(session: Session, supervisor: Supervisor) -> _Failure | None:
     return None
 
 
-def _conclude(
+def conclude(
     folder: RunFolder,
     findings: Findings | None,
     failure: _Failure | None,
@@ -117,6 +117,7 @@ def _conclude(
     seconds: float,
     write_report: ReportWriter,
 ) -> Outcome:
+    """Write the report and the summary. Raises OSError."""
     if findings is None:
         return Outcome(
             complete=False,

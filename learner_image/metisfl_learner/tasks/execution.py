@@ -158,18 +158,26 @@ def prepare(
     context: LearnerContext,
     transport: Transport = LOSSLESS,
     federation_uid: str = "",
+    *,
+    first: bool = True,
 ) -> PreparedLearner:
-    """Create a learner and its description. Raises EntrypointError."""
+    """Create a learner and its description. Raises EntrypointError.
+
+    `first`: False if this thread has already prepared a learner with the same parameters, as in a simulation. Limiting
+    threads and trying a batch then are not repeated, because they can take longer than a task.
+    """
     context = replace(context, federation_uid=federation_uid or context.federation_uid)
     learner = construct(entrypoint, learner_class, context)
     try:
         # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
         # in the learner's thread.
-        threadpoolctl.threadpool_limits(limits=context.threads)
+        if first:
+            threadpoolctl.threadpool_limits(limits=context.threads)
         weights = _call("initial_weights()", learner.initial_weights)
         description = checks.describe(learner, weights, context.evaluator)
         untrained = checks.copy_of("initial_weights()", weights) if transport.masked and not context.evaluator else None
-        _call("a first try with a few examples", learner.check_one_batch)
+        if first:
+            _call("a first try with a few examples", learner.check_one_batch)
         prepared = PreparedLearner(
             learner,
             context,

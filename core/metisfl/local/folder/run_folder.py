@@ -112,6 +112,11 @@ class RunFolder:
         return self.root / "summary.json"
 
     @property
+    def simulation(self) -> Path:
+        """What `metisfl simulate` needs to resume. A run has no such folder."""
+        return self.root / "simulation"
+
+    @property
     def token(self) -> Path:
         """File with the token for the controller's REST API."""
         return self.root / "api-token"

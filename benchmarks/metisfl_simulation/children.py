@@ -1,0 +1,36 @@
+"""Child processes that exchange Python objects with their parent."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Mapping
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+
+def spawn(
+    module: str, environment: Mapping[str, str], log: Path, *, new_session: bool = False
+) -> tuple[subprocess.Popen[bytes], Connection]:
+    """Run a module, and append its output to `log`. Raises OSError.
+
+    Processes of `multiprocessing` would import the user's main module again, and cannot have their own environment.
+    """
+    ours, theirs = Pipe()
+    with theirs, log.open("ab") as output:
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", module, str(theirs.fileno())],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            pass_fds=[theirs.fileno()],
+            start_new_session=new_session,
+        )
+    return process, ours
+
+
+def connection_to_parent() -> Connection:
+    """In a process that `spawn` has started."""
+    return Connection(int(sys.argv[1]))

@@ -1,0 +1,1 @@
+"""The process that runs the controller, and plays the clients on a simulated clock."""

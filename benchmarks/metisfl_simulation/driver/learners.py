@@ -1,0 +1,183 @@
+"""What answers the tasks of clients: the user's learner class in workers, or a stand-in that trains nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.layout import Layout
+from metisfl.wire.training import TrainingSettings
+from metisfl.wire.transport import Transport
+from metisfl_learner.user_code.checks import Description
+from metisfl_simulation.population.clients import Clients
+from metisfl_simulation.states import read_state, write_state
+from metisfl_simulation.summary import Counts
+from metisfl_simulation.workers import jobs
+from metisfl_simulation.workers.pool import Workers
+
+_MEASURED_TOGETHER = 32
+
+
+def planned_batches(task: pb.Task, examples: int) -> int:
+    """The number of batches that a training task asks of a learner with this much data."""
+    settings = TrainingSettings.of(task.training)
+    return settings.steps or settings.epochs * math.ceil(examples / settings.batch_size)
+
+
+class Learners(ABC):
+    """`introduction`: how they present themselves to the controller. `ahead`: the number of tasks that should be
+    submitted before their results are needed."""
+
+    introduction: jobs.Introduction
+    ahead: int
+
+    @abstractmethod
+    async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
+        """Find the sizes of these clients' data. `soon`: others that may be measured on the same occasion."""
+
+    @abstractmethod
+    def sizes(self, client: int) -> tuple[int, int]:
+        """Training and held-out examples; zeros if the client has not been measured."""
+
+    @abstractmethod
+    async def evaluator_sizes(self, name: str) -> tuple[int, int]:
+        """The same for an evaluator."""
+
+    @abstractmethod
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
+        """Start a job, which has no state yet. `examples`: the size of the client's training data."""
+
+
+class Submitted(ABC):
+    """A job that has been started."""
+
+    @abstractmethod
+    async def result(self) -> jobs.Executed:
+        """Raises SimulationError."""
+
+    def keep_state(self, state: jobs.State) -> None:  # noqa: B027 - a stand-in has none
+        """Replace the client's state."""
+
+    def cancel(self) -> None:  # noqa: B027 - a stand-in has done its job at once
+        """The result is not needed."""
+
+
+class RealLearners(Learners):
+    """`states`: the folder with a state directory for each client that has any."""
+
+    def __init__(
+        self, workers: Workers, introduction: jobs.Introduction, clients: Clients, states: Path, counts: Counts
+    ) -> None:
+        self.introduction = introduction
+        self.ahead = 4 * workers.count
+        self._workers = workers
+        self._clients = clients
+        self._states = states
+        self._counts = counts
+        self._sizes = np.zeros((len(clients), 2), np.int64)
+
+    async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
+        if all(self._sizes[client, 0] for client in clients):
+            return
+        unknown = [client for client in dict.fromkeys((*clients, *soon)) if not self._sizes[client, 0]]
+        step = min(_MEASURED_TOGETHER, math.ceil(len(unknown) / self._workers.count))
+        parts = [unknown[start : start + step] for start in range(0, len(unknown), step)]
+        submitted = [self._submit_measure([self._clients.name(client) for client in part]) for part in parts]
+        for part, future in zip(parts, submitted, strict=True):
+            self._sizes[part] = await self._measured(future)
+
+    def sizes(self, client: int) -> tuple[int, int]:
+        return self._sizes.item(client, 0), self._sizes.item(client, 1)
+
+    async def evaluator_sizes(self, name: str) -> tuple[int, int]:
+        return (await self._measured(self._submit_measure([name])))[0]
+
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
+        folder = self._states / job.learner
+        job = replace(job, state=read_state(folder))
+        return _AtWorker(self._workers, self._workers.submit(job, version), folder, job.state, self._counts)
+
+    def _submit_measure(self, names: Sequence[str]) -> asyncio.Future[jobs.Answer]:
+        return self._workers.submit(jobs.Measure(names, self.introduction.description))
+
+    async def _measured(self, future: asyncio.Future[jobs.Answer]) -> Sequence[tuple[int, int]]:
+        answer = await self._workers.answer(future, jobs.Measurements)
+        self._counts.real_setup_seconds += answer.setup_seconds
+        return answer.sizes
+
+
+class _AtWorker(Submitted):
+    def __init__(
+        self, workers: Workers, future: asyncio.Future[jobs.Answer], folder: Path, state: jobs.State, counts: Counts
+    ) -> None:
+        self._workers = workers
+        self._future = future
+        self._folder = folder
+        self._state = state
+        self._counts = counts
+
+    async def result(self) -> jobs.Executed:
+        done = await self._workers.answer(self._future, jobs.Executed)
+        self._counts.real_setup_seconds += done.setup_seconds
+        self._counts.real_training_seconds += done.training_seconds
+        return done
+
+    def keep_state(self, state: jobs.State) -> None:
+        write_state(self._folder, state, self._state)
+        self._state = state
+
+    def cancel(self) -> None:
+        self._future.cancel()
+
+
+class StandIns(Learners):
+    """Clients that send a model with one number, and report no metrics. Unless the population says otherwise, each has
+    as many examples as the first real learner."""
+
+    def __init__(self, real: jobs.Introduction, clients: Clients, transport: Transport) -> None:
+        self._layout = Layout.of({"rounds": np.zeros(1, np.float32)})
+        self._first = real.description
+        self.introduction = replace(real, description=Description(self._layout, 1, 0))
+        self.ahead = 0
+        self._clients = clients
+        self._updates = transport.updates
+        sections = transport.upload_sections(self._layout).announce()
+        self._header = pb.UploadHeader(kind=pb.UPLOAD_KIND_MODEL, sections=sections)
+
+    async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
+        """The sizes are known."""
+
+    def sizes(self, client: int) -> tuple[int, int]:
+        return math.ceil(self._clients.examples.item(client)) or self._first.train_examples, 0
+
+    async def evaluator_sizes(self, name: str) -> tuple[int, int]:
+        return 0, 0
+
+    def submit(self, job: jobs.Execute, version: jobs.Version | None, examples: int) -> Submitted:
+        task, done = job.task, jobs.Executed()
+        if job.evaluate:
+            done.evaluation = pb.Evaluation(task_id=task.task_id, model_version=task.model_version)
+        if job.train:
+            header = pb.UploadHeader()
+            header.CopyFrom(self._header)
+            if task.kind == pb.TASK_KIND_TRAIN:
+                header.kind = pb.UPLOAD_KIND_UPDATE if self._updates else pb.UPLOAD_KIND_MODEL
+                header.report.examples, header.report.batches = examples, planned_batches(task, examples)
+            # It differs from round to round, because the controller warns of a model that does not change.
+            done.uploads = [jobs.Upload(header, [np.array([task.round], np.float32).view(np.uint8)])]
+        return _Answered(done)
+
+
+class _Answered(Submitted):
+    def __init__(self, done: jobs.Executed) -> None:
+        self._done = done
+
+    async def result(self) -> jobs.Executed:
+        return self._done

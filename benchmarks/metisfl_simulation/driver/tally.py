@@ -1,0 +1,51 @@
+"""Counts the work of clients, and keeps the counts for a resumed simulation."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import numpy as np
+
+from metisfl.local.folder.run_folder import RunFolder
+from metisfl_simulation.summary import Counts
+
+
+class Tally:
+    """Continues from the file in the run's folder, if there is one. Raises OSError."""
+
+    def __init__(self, folder: RunFolder, clients: int) -> None:
+        self._file = folder.simulation / "tally.npz"
+        self.counts = Counts()
+        self.chosen = np.zeros(clients, np.bool_)
+        """Whether each client has had a training task."""
+        # Whole seconds, so that rounding does not depend on when a simulation is started.
+        self.epoch = float(int(time.time()))
+        self._delivered: dict[str, float] = {}
+        """The duration of accepted tasks that are in no version yet."""
+        if self._file.exists():
+            with np.load(self._file) as stored:
+                self.counts = Counts.model_validate_json(stored["counts"].item())
+                self.chosen = np.unpackbits(stored["chosen"], count=clients).view(np.bool_)
+                self.epoch = float(stored["epoch"])
+
+    def worked(self, client: int, seconds: float) -> None:
+        """A training task has ended, for whatever reason."""
+        self.chosen[client] = True
+        self.counts.tasks += 1
+        self.counts.work_seconds += seconds
+
+    def delivered(self, task: str, seconds: float) -> None:
+        self._delivered[task] = seconds
+
+    def committed(self, tasks: Iterable[str]) -> None:
+        for task in tasks:
+            self.counts.used_tasks += 1
+            self.counts.used_seconds += self._delivered.pop(task)
+
+    def save(self) -> None:
+        """Raises OSError."""
+        unfinished: Path = self._file.with_name("unfinished.npz")
+        np.savez(unfinished, counts=self.counts.model_dump_json(), chosen=np.packbits(self.chosen), epoch=self.epoch)
+        unfinished.replace(self._file)

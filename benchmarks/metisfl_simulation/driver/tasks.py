@@ -1,0 +1,254 @@
+"""Plays the tasks of clients: each takes simulated time, and its result reaches the controller when that has passed.
+
+The duration is known before a task is done, so workers compute results in the order in which they will be needed, and
+only a few ahead. Memory does not grow with the number of participants, and the number of workers changes no result.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from itertools import count
+
+import numpy as np
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.protocol import AsynchronousSpec
+from metisfl_controller.conductor.conductor import TICK_SECONDS
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.registry import Learner
+from metisfl_simulation.driver.clock import SimulatedClock
+from metisfl_simulation.driver.learners import Learners, Submitted, planned_batches
+from metisfl_simulation.driver.link import Link
+from metisfl_simulation.driver.tally import Tally
+from metisfl_simulation.scenario import Scenario
+from metisfl_simulation.workers import jobs
+
+
+@dataclass(eq=False, slots=True)
+class Session:
+    """The connection of a client, or of an evaluator if `client` is None."""
+
+    client: int | None
+    since: int
+    """The newest version when it connected."""
+
+    learner: Learner = None  # type: ignore[assignment]
+    """Set when it has joined. Its first messages can arrive before that."""
+
+    work: Work | None = None
+    has_trained: bool = False
+    responds: bool = True
+    """False after it was lost or has left."""
+
+
+@dataclass(eq=False, slots=True)
+class Work:
+    """One task. Its download ends at `downloaded_at`, and its upload begins at `trained_at`."""
+
+    session: Session
+    task: pb.Task
+    version: jobs.Version | None
+    began_at: float
+    downloaded_at: float
+    trained_at: float
+    ends_at: float
+    lost_at: float | None = None
+    step: Step | None = None
+
+    @property
+    def trains(self) -> bool:
+        return self.task.kind == pb.TASK_KIND_TRAIN
+
+
+@dataclass(eq=False, slots=True)
+class Step:
+    """The part of a task that one job computes."""
+
+    work: Work
+    job: jobs.Execute
+    submitted: Submitted | None = None
+
+
+@dataclass(frozen=True)
+class Traffic:
+    """The bytes of one download and one upload."""
+
+    down: int
+    up: int
+
+
+class Tasks:
+    """`on_end`: called when a session's task has ended. `on_loss`: called when a client disappears during its task."""
+
+    def __init__(
+        self,
+        scenario: Scenario,
+        link: Link,
+        learners: Learners,
+        clock: SimulatedClock,
+        tally: Tally,
+        metrics: ControllerMetrics,
+        traffic: Traffic,
+        rng: np.random.Generator,
+        on_end: Callable[[Session], None],
+        on_loss: Callable[[Session], None],
+    ) -> None:
+        self._clients = scenario.clients
+        self._link = link
+        self._learners = learners
+        self._clock = clock
+        self._tally = tally
+        self._metrics = metrics
+        self._traffic = traffic
+        self._rng = rng
+        self._on_end = on_end
+        self._on_loss = on_loss
+        protocol = scenario.federation.spec.protocol
+        self._waits_for_all = (
+            not isinstance(protocol.member, AsynchronousSpec)
+            and protocol.member.quorum_percent == 100
+            and not protocol.synchronous_or_default.over_select
+        )
+        self._unsubmitted: list[tuple[float, int, Step]] = []
+        self._order = count()
+        self._at_workers = 0
+
+    async def start(self, session: Session, task: pb.Task) -> None:
+        """The client's data must have been measured. A task that it is working on is replaced."""
+        self.abort(session)
+        version = None if task.kind == pb.TASK_KIND_INITIALISE else await self._link.download(task.model_version)
+        work = session.work = self._timed(session, task, version)
+        self._link.show(session.learner, "Training" if work.trains else "Evaluating" if version else "Initialising")
+        lost_at = work.lost_at = self._time_of_loss(work)
+        if lost_at is not None:
+            self._clock.at(lost_at, partial(self._lose, work))
+        # A learner reports its metrics before it trains, so they count even if its update never does. One job for both
+        # is faster, and is enough if the round is going to wait for the update.
+        in_time = not task.deadline_seconds or work.ends_at - work.began_at < task.deadline_seconds
+        reports_early = task.evaluate and work.trains and not (self._waits_for_all and in_time and lost_at is None)
+        if reports_early:
+            self._schedule(work, work.downloaded_at, evaluate=True, train=False)
+        elif lost_at is None:
+            self._schedule(work, work.ends_at, evaluate=task.evaluate, train=task.kind != pb.TASK_KIND_EVALUATE)
+
+    def abort(self, session: Session, *, lost: bool = False) -> None:
+        """End the session's task, if it has one, without a result."""
+        if (work := session.work) is not None:
+            self._tally.counts.lost_tasks += lost and work.trains
+            self._end(work)
+
+    def submit_ahead(self) -> None:
+        """Give the workers the jobs whose results are needed next."""
+        while self._unsubmitted and self._at_workers < self._learners.ahead:
+            step = heapq.heappop(self._unsubmitted)[2]
+            if step.work.step is step:
+                self._submit(step)
+
+    def _timed(self, session: Session, task: pb.Task, version: jobs.Version | None) -> Work:
+        now, client = self._clock.now, session.client
+        if client is None or version is None:
+            return Work(session, task, version, now, now, now, now)
+        line = self._clients.bytes_per_second.item(client)
+        downloaded_at = now + self._traffic.down / line
+        if task.kind == pb.TASK_KIND_EVALUATE:
+            return Work(session, task, version, now, downloaded_at, downloaded_at, downloaded_at)
+        batches = planned_batches(task, session.learner.train_examples) * (1 + task.local_baseline)
+        trained_at = downloaded_at + batches * self._clients.batch_seconds.item(client)
+        return Work(session, task, version, now, downloaded_at, trained_at, trained_at + self._traffic.up / line)
+
+    def _time_of_loss(self, work: Work) -> float | None:
+        client = work.session.client
+        if not work.trains or client is None or 100 * self._rng.random() >= self._clients.lost_percent.item(client):
+            return None
+        return work.began_at + self._rng.random() * (work.ends_at - work.began_at)
+
+    def _lose(self, work: Work) -> None:
+        if work.session.work is work:
+            self.abort(work.session, lost=True)
+            self._on_loss(work.session)
+
+    def _schedule(self, work: Work, time: float, *, evaluate: bool, train: bool) -> None:
+        step = work.step = Step(work, jobs.Execute(work.session.learner.id, work.task, {}, evaluate, train))
+        self._clock.at(time, partial(self._complete, step))
+        if self._learners.ahead:
+            heapq.heappush(self._unsubmitted, (time, next(self._order), step))
+
+    def _submit(self, step: Step) -> Submitted:
+        if step.submitted is None:
+            self._at_workers += 1
+            step.submitted = self._learners.submit(
+                step.job, step.work.version, step.work.session.learner.train_examples
+            )
+        return step.submitted
+
+    async def _complete(self, step: Step) -> None:
+        work, job = step.work, step.job
+        if work.step is not step:
+            return
+        task = TaskId.parse(work.task.task_id)
+        if job.train and self._link.comes_too_early(task):
+            self._clock.at(self._clock.now + TICK_SECONDS, partial(self._complete, step))
+            return
+        submitted = self._submit(step)
+        done = await submitted.result()
+        self._forget_step(work)
+        # Before the controller can commit the update, as at a real learner.
+        submitted.keep_state(done.state)
+        if work.trains and not job.train and not done.failure:
+            self._link.report(work.session.learner, work.task, done)
+            if work.lost_at is None:
+                self._schedule(work, work.ends_at, evaluate=False, train=True)
+            return
+        self._end(work)
+        self._link.report(work.session.learner, work.task, done)
+        self._tally.counts.failed_tasks += bool(done.failure) and work.trains
+        if done.uploads and await self._upload(work, task, done) and done.state_if_accepted is not None:
+            submitted.keep_state(done.state_if_accepted)
+
+    async def _upload(self, work: Work, task: TaskId, done: jobs.Executed) -> bool:
+        if work.trains:
+            assert work.session.client is not None
+            report = done.uploads[-1].header.report
+            report.seconds = report.batches * self._clients.batch_seconds.item(work.session.client)
+        for upload in done.uploads:
+            if not await self._link.upload(task, upload):
+                return False
+        if work.trains:
+            self._tally.delivered(work.task.task_id, work.ends_at - work.began_at)
+        return True
+
+    def _forget_step(self, work: Work) -> None:
+        if work.step is not None and work.step.submitted is not None:
+            work.step.submitted.cancel()
+            work.step.submitted = None
+            self._at_workers -= 1
+        work.step = None
+
+    def _end(self, work: Work) -> None:
+        session, now, counts = work.session, min(self._clock.now, work.ends_at), self._tally.counts
+        self._forget_step(work)
+        session.work = None
+        if work.version is not None:
+            sent = round(self._traffic.down * _share(now, work.began_at, work.downloaded_at))
+            counts.bytes_sent += sent
+            self._metrics.sent(sent)
+        if work.trains:
+            assert session.client is not None
+            received = round(self._traffic.up * _share(now, work.trained_at, work.ends_at))
+            counts.bytes_received += received
+            self._metrics.received(received)
+            self._tally.worked(session.client, now - work.began_at)
+            session.has_trained = True
+        # Events of an ended task stay in the clock's queue, and must not keep its model in memory.
+        work.version = None
+        self._link.show(session.learner, "Idle")
+        self._on_end(session)
+
+
+def _share(now: float, start: float, stop: float) -> float:
+    """How much of a transfer has been done, 0 … 1."""
+    return 1.0 if now >= stop else max(0.0, (now - start) / (stop - start)) if stop > start else 0.0

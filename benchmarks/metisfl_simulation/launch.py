@@ -1,0 +1,150 @@
+"""Runs a simulation from the user's process: prepares the folder, starts the driver, and follows it."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+from metisfl.host.disks import DiskError, disk_errors
+from metisfl.host.files import write_text
+from metisfl.host.platforms import usable_processors
+from metisfl.local.definition import Definition
+from metisfl.local.folder.marker import RunIdentity
+from metisfl.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl.local.plan import HostSettings, learners_environment
+from metisfl.local.processes.interrupts import Interrupted, Interrupts
+from metisfl.local.results.outcome import FailedProcess, Outcome, result_lines
+from metisfl.variables import LearnerVariable
+from metisfl_simulation.children import spawn
+from metisfl_simulation.messages import Ended, Note, Request, Status
+from metisfl_simulation.population.clients import Clients
+from metisfl_simulation.population.file import Population, read_population
+from metisfl_simulation.progress import SimulationProgress
+from metisfl_simulation.scenario import Scenario
+
+STOP_SECONDS = 30.0
+"""Time for the driver to finish a commit and to end its workers."""
+
+
+def scenario_of(definition: Definition, population: Path | Population | None, *, training: bool) -> Scenario:
+    """Traces are beside the population's file, or in the current folder. Raises InputError."""
+    folder = population.parent if isinstance(population, Path) else Path()
+    population = read_population(population) if isinstance(population, Path) else population or Population()
+    federation = definition.federation
+    return Scenario(federation, population, Clients.of(population, federation.spec, folder), training)
+
+
+def launch(
+    definition: Definition,
+    scenario: Scenario,
+    folder: RunFolder,
+    progress: SimulationProgress,
+    *,
+    resume: bool = False,
+    workers: int | None = None,
+    ray: str | None = None,
+    import_paths: Sequence[Path] = (),
+) -> Ended:
+    """Simulate to the end. All processes have ended when this returns. Failures and interrupts are part of the outcome.
+    Raises RunFolderError, DiskError and OSError."""
+    uid = _prepare(definition, scenario, folder, resume)
+    paths = (*([folder.source] if definition.source else []), definition.beside, *import_paths)
+    # One thread for each worker, however many there are, because results can depend on the number of threads.
+    environment = learners_environment(scenario.federation, HostSettings(dict(os.environ), 1, paths))
+    # This makes metisfl.run and metisfl.simulate refuse to run when a worker imports the module that calls them.
+    environment[LearnerVariable.CONTROLLER] = "simulation"
+    environment.setdefault("RAY_USAGE_STATS_ENABLED", "0")
+    request = Request(scenario, folder, uid, paths, workers or min(usable_processors(), scenario.capacity), ray)
+    began, log = time.monotonic(), folder.logs / "controller.log"
+    with Interrupts(), closing(progress):
+        progress.open(scenario, str(folder.root))
+        process, driver = spawn("metisfl_simulation.driver", environment, log, new_session=True)
+        try:
+            driver.send(request)
+            ended = _follow(driver, progress)
+        except Interrupted as interrupt:
+            ended = _interrupt(driver, f"stopped by {interrupt}")
+        except (EOFError, ConnectionError):
+            ended = _crashed(log)
+        finally:
+            driver.close()
+            _end(process)
+    return replace(ended, outcome=replace(ended.outcome, seconds=time.monotonic() - began))
+
+
+def ending_lines(ended: Ended, folder: RunFolder, resume_command: str) -> list[str]:
+    """The result for a terminal."""
+    first, *rest = result_lines(ended.outcome, folder, resume_command)
+    return [first, *(f"  {line}" for line in (ended.summary.lines() if ended.summary else [])), *rest]
+
+
+def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resume: bool) -> str:
+    """Returns the federation's uid."""
+    settings = scenario.population.model_dump_json(exclude={"groups"})
+    digest = hashlib.sha256(f"{scenario.clients.digest} {settings} {scenario.training}".encode()).hexdigest()
+    file = folder.simulation / "population.sha256"
+    if resume and RunIdentity.of(folder.root) is not None:
+        if not file.exists():
+            raise RunFolderError(f"{folder.root} contains a run, not a simulation; continue it with `metisfl run`")
+        if file.read_text(encoding="utf-8") != digest:
+            raise RunFolderError(
+                f"the simulation in {folder.root} cannot be resumed: it was started with other clients, or with "
+                "another choice of --no-training"
+            )
+    uid = folder.prepare(scenario.federation, resume)
+    with disk_errors(folder.root):
+        folder.simulation.mkdir(exist_ok=True)
+        write_text(file, digest)
+        if definition.source:
+            folder.write_source(definition.source)
+    return uid
+
+
+def _follow(driver: Connection, progress: SimulationProgress) -> Ended:
+    """The driver has a deadline for everything that it waits for. Raises EOFError if it ends without a result."""
+    while True:
+        match driver.recv():
+            case Status() as status:
+                progress.update(status)
+            case Note(text):
+                progress.note(text)
+            case Ended() as ended:
+                return ended
+            case DiskError() as error:
+                raise error
+
+
+def _interrupt(driver: Connection, message: str) -> Ended:
+    outcome = Outcome(False, False, "Interrupted", message, rounds=0, seconds=0.0, interrupted=True)
+    deadline = time.monotonic() + STOP_SECONDS
+    # The interrupt may have come in the middle of a message, so the rest may be unreadable.
+    with suppress(Exception):
+        driver.send(None)
+        while driver.poll(max(0.0, deadline - time.monotonic())):
+            if isinstance(ended := driver.recv(), Ended):
+                return ended if ended.outcome.final else Ended(replace(outcome, rounds=ended.outcome.rounds))
+    return Ended(outcome)
+
+
+def _crashed(log: Path) -> Ended:
+    lines = tuple(log.read_text(encoding="utf-8", errors="replace").splitlines()[-15:])
+    message = "the controller's process has ended unexpectedly, for example for lack of memory"
+    failed = FailedProcess("controller", log, lines)
+    return Ended(Outcome(False, False, "ProcessFailed", message, rounds=0, seconds=0.0, failed_process=failed))
+
+
+def _end(process: subprocess.Popen[bytes]) -> None:
+    """Local workers are in the driver's process group."""
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(2.0)
+    with suppress(ProcessLookupError, PermissionError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()

@@ -1,0 +1,55 @@
+"""What the user's process and the driver process send to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from metisfl.local.folder.run_folder import RunFolder
+from metisfl.local.results.outcome import Outcome
+from metisfl_simulation.scenario import Scenario
+from metisfl_simulation.summary import Summary
+
+
+@dataclass(frozen=True)
+class Request:
+    """The first message to the driver. Any further one, or the end of the connection, interrupts the simulation."""
+
+    scenario: Scenario
+    folder: RunFolder
+    uid: str
+    import_paths: tuple[Path, ...]
+    workers: int
+    ray: str | None
+    """Address of a Ray cluster to use instead of local workers."""
+
+
+@dataclass(frozen=True)
+class Status:
+    """Sent twice a second."""
+
+    activity: str
+    rounds: int = 0
+    """Number of committed rounds."""
+
+    simulated_seconds: float = 0.0
+    evaluated: int | None = None
+    """The version that `metrics` belong to."""
+
+    metrics: Mapping[str, float] | None = None
+
+
+@dataclass(frozen=True)
+class Note:
+    """A line that the user must not miss."""
+
+    text: str
+
+
+@dataclass(frozen=True)
+class Ended:
+    """The driver's last message. `summary`: only if the federation has ended."""
+
+    outcome: Outcome
+    summary: Summary | None = None

@@ -1,0 +1,1 @@
+"""Who the clients are: the population file, traces, and which clients are connected."""

@@ -1,0 +1,47 @@
+"""The clients that are not connected."""
+
+from __future__ import annotations
+
+import heapq
+
+import numpy as np
+
+from metisfl_simulation.population.clients import Clients
+
+
+class Pool:
+    """Hands out available clients in random order. Each operation takes constant or logarithmic time."""
+
+    def __init__(self, clients: Clients, rng: np.random.Generator) -> None:
+        self._clients = clients
+        self._rng = rng
+        self._stack = rng.permutation(len(clients))
+        """The first `_size` entries are shuffled, and the last of them is taken next."""
+        self._size = len(clients)
+        self._asleep: list[tuple[float, int]] = []
+        """A heap of clients that were found to be unavailable, by the time at which that ends."""
+
+    def take(self, now: float) -> int | None:
+        """Remove a client that is available now; None if there is none."""
+        while self._asleep and self._asleep[0][0] <= now:
+            self.put(heapq.heappop(self._asleep)[1])
+        while self._size:
+            self._size -= 1
+            client: int = self._stack.item(self._size)
+            start, _ = self._clients.window(client, now)
+            if start <= now:
+                return client
+            heapq.heappush(self._asleep, (start, client))
+        return None
+
+    def put(self, client: int) -> None:
+        """One step of the Fisher-Yates shuffle."""
+        position = int(self._rng.random() * (self._size + 1))
+        self._stack[self._size] = self._stack[position]
+        self._stack[position] = client
+        self._size += 1
+
+    def upcoming(self, count: int) -> list[int]:
+        """Clients that will probably be taken next."""
+        clients: list[int] = self._stack[max(0, self._size - count) : self._size].tolist()
+        return clients

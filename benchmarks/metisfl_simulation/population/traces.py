@@ -1,0 +1,118 @@
+"""Traces: CSV files with one row for each client."""
+
+from __future__ import annotations
+
+import csv
+import io
+import math
+from array import array
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.host.files import TextError, decoded
+from metisfl.spec.problems import closest
+from metisfl_simulation.errors import InputError
+
+MAX_BYTES = 1 << 30
+
+
+class _Range(NamedTuple):
+    low: float
+    high: float
+    words: str
+
+
+_POSITIVE = _Range(math.ulp(0), 1e15, "a number above 0")
+_COLUMNS = {
+    "batchSeconds": _POSITIVE,
+    "bytesPerSecond": _POSITIVE,
+    "lostPercent": _Range(0, 100, "a number from 0 to 100"),
+    "availablePercent": _Range(math.ulp(0), 100, "a number above 0 and at most 100"),
+    "availableFromHour": _Range(0, 24, "a number from 0 to 24"),
+    "examples": _Range(1, 1e9, "a number from 1 to 1000000000"),
+}
+_REQUIRED = ("batchSeconds", "bytesPerSecond")
+_IGNORED = ("client", "")
+"""Names of clients, and the index that pandas writes."""
+
+
+def read_trace(file: Path) -> dict[str, NDArray[np.float64]]:
+    """The columns by name, each with shape (rows,). Raises InputError."""
+    try:
+        return _parsed(_text(file))
+    except (ValueError, csv.Error) as error:
+        raise InputError(f"{file}: {error}") from error
+    except OSError as error:
+        raise InputError(f"{file}: cannot be read: {error.strerror or error}") from error
+
+
+def _text(file: Path) -> str:
+    if file.stat().st_size > MAX_BYTES:
+        raise ValueError(f"the file is larger than {MAX_BYTES >> 30} GiB")
+    content = file.read_bytes()
+    try:
+        return decoded(content)
+    except TextError:
+        # Only the clients' names can have other characters than ASCII, and they are not used.
+        return decoded(content.decode("latin-1").encode())
+
+
+def _parsed(text: str) -> dict[str, NDArray[np.float64]]:
+    lines = io.StringIO(text)
+    number, first = next(
+        ((n, line) for n, line in enumerate(lines, 1) if line.strip() and not line.startswith("sep=")), (0, "")
+    )
+    separator = max(",;\t|", key=first.count)
+    names = [
+        _column(name.strip()) for name in next(csv.reader([first], delimiter=separator, skipinitialspace=True), [])
+    ]
+    _check_header(names)
+    columns = {at: array("d") for at, name in enumerate(names) if name in _COLUMNS}
+    rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
+    for row in rows:
+        if not any(map(str.strip, row)):
+            continue
+        if len(row) != len(names):
+            raise ValueError(f"line {number + rows.line_num} has {len(row)} values, but there are {len(names)} columns")
+        for at, values in columns.items():
+            values.append(_value(row[at], names[at], number + rows.line_num))
+    if not any(columns.values()):
+        raise ValueError("the file has no rows below its header")
+    return {names[at]: np.array(values) for at, values in columns.items()}
+
+
+def _column(written: str) -> str:
+    """Accepts `batch_seconds` and `Batch Seconds`, too."""
+    folded = written.lower().replace("_", "").replace(" ", "")
+    return next((name for name in (*_COLUMNS, *_IGNORED) if name.lower() == folded), written)
+
+
+def _check_header(names: list[str]) -> None:
+    if missing := [name for name in _REQUIRED if name not in names]:
+        found = ", ".join(repr(name[:40]) for name in names[:10]) or "nothing"
+        raise ValueError(f"column {' and '.join(missing)} is missing; the first line has {found}")
+    for name in names:
+        if name not in _COLUMNS and name not in _IGNORED:
+            meant = closest(name, _COLUMNS)
+            hint = f"did you mean {meant}?" if meant else f"allowed: client, {', '.join(_COLUMNS)}"
+            raise ValueError(f"column {name[:40]!r} is unknown; {hint}")
+        if name in _COLUMNS and names.count(name) > 1:
+            raise ValueError(f"there are two columns {name}")
+
+
+def _value(text: str, column: str, line: int) -> float:
+    allowed = _COLUMNS[column]
+    whole, comma, fraction = text.strip().partition(",")
+    # In 1,000 the comma could be a decimal point or separate thousands. These two columns often have thousands.
+    if comma and len(fraction) == 3 and whole != "0" and column in ("bytesPerSecond", "examples"):
+        raise ValueError(f"line {line}: {column} is {text!r}; write it without a separator for thousands")
+    try:
+        value = float(f"{whole}.{fraction}" if comma else whole)
+    except ValueError:
+        value = math.nan
+    if not allowed.low <= value <= allowed.high:
+        raise ValueError(f"line {line}: {column} is {text[:40]!r}; it must be {allowed.words}")
+    return value

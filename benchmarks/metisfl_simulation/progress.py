@@ -1,0 +1,68 @@
+"""Shows the progress of a simulation: a bar in terminals, and lines elsewhere."""
+
+from __future__ import annotations
+
+import time
+from datetime import timedelta
+
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+
+from metisfl.display.formatting import duration, goal, number, shape
+from metisfl_simulation.messages import Status
+from metisfl_simulation.scenario import Scenario
+
+LINE_SECONDS = 2.0
+"""Minimum time between two lines, because there may be hundreds of rounds in a second."""
+
+
+class SimulationProgress:
+    """`quiet`: only show notes."""
+
+    def __init__(self, console: Console, *, quiet: bool) -> None:
+        self._console = console
+        self._quiet = quiet
+        self._bar: Progress | None = None
+        self._unit, self._total = "round", 0
+        self._line, self._line_at = "", time.monotonic()
+
+    def open(self, scenario: Scenario, output: str) -> None:
+        spec = scenario.federation.spec
+        self._unit, self._total = spec.protocol.type.unit, spec.termination.max_rounds
+        if self._quiet:
+            return
+        name, kind = scenario.federation.metadata.name, "" if scenario.training else " without training"
+        self.note(f"simulating {name}{kind}: {shape(scenario.whole)}; {goal(scenario.for_controller)}")
+        self.note(f"output in {output}")
+        if self._console.is_terminal and not self._console.is_dumb_terminal:
+            columns = BarColumn(20), TimeRemainingColumn(), TextColumn("{task.description}", markup=False)
+            self._bar = Progress(*columns, console=self._console, transient=True, auto_refresh=False)
+            self._bar.add_task("starting", total=self._total)
+            self._bar.start()
+
+    def update(self, status: Status) -> None:
+        line = self._text(status)
+        if self._bar is not None:
+            self._bar.update(self._bar.task_ids[0], completed=status.rounds, description=line, refresh=True)
+        elif not self._quiet and line != self._line and time.monotonic() - self._line_at >= LINE_SECONDS:
+            self._line, self._line_at = line, time.monotonic()
+            self.note(line)
+
+    def note(self, text: str) -> None:
+        self._console.print(text, markup=False, highlight=False, soft_wrap=True)
+
+    def close(self) -> None:
+        if self._bar is not None:
+            self._bar.stop()
+
+    def _text(self, status: Status) -> str:
+        if not status.rounds and not status.simulated_seconds:
+            return status.activity
+        parts = [
+            f"{self._unit} {min(status.rounds + 1, self._total)}/{self._total}: {status.activity}",
+            f"{duration(timedelta(seconds=status.simulated_seconds))} simulated",
+        ]
+        if status.metrics:
+            values = ", ".join(f"{name} {number(value)}" for name, value in status.metrics.items())
+            parts.append(f"version {status.evaluated}: {values}")
+        return ", ".join(parts)

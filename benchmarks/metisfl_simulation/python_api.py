@@ -1,0 +1,92 @@
+"""`metisfl.simulate`: the command `metisfl simulate` as a function, for scripts and notebooks."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from rich.console import Console
+
+from metisfl.host.disks import DiskError
+from metisfl.host.extras import LOCAL, lacking
+from metisfl.local.definition import DefinitionError
+from metisfl.local.folder.run_folder import RunFolder, RunFolderError
+from metisfl.local.inputs.learner_code import LearnerCodeError, program_paths
+from metisfl.local.python_api import RunError, definition_of, result_of
+from metisfl.local.results.outcome import shown_path
+from metisfl.local.results.result import RunResult
+from metisfl.variables import LearnerVariable
+from metisfl_simulation.errors import InputError
+from metisfl_simulation.launch import ending_lines, launch, scenario_of
+from metisfl_simulation.population.file import Population, parse_population
+from metisfl_simulation.progress import SimulationProgress
+from metisfl_simulation.summary import Summary
+
+
+@dataclass(frozen=True, repr=False)
+class SimulationResult(RunResult):
+    """The result of a run, and what the simulation has counted."""
+
+    simulation: Summary = field(kw_only=True)
+
+
+def simulate(
+    federation: str | os.PathLike[str] | Mapping[str, Any],
+    learner: type | None = None,
+    *,
+    population: str | os.PathLike[str] | Mapping[str, Any] | None = None,
+    workers: int | None = None,
+    ray: str | None = None,
+    training: bool = True,
+    overrides: Mapping[str, object] | None = None,
+    output: str | os.PathLike[str] | None = None,
+    resume: bool = False,
+    progress: bool = True,
+) -> SimulationResult:
+    """Simulate a federation and wait for its end.
+
+    `population` is a population file, or the same as a dictionary. `workers` and `ray` are the options of `metisfl
+    simulate`. With `training=False`, the result has neither metrics nor a model. The other arguments, and the errors,
+    are those of `metisfl.run`.
+    """
+    if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
+        raise RunError(f"metisfl.simulate() {problem}")
+    if os.environ.get(LearnerVariable.CONTROLLER):
+        raise RunError(
+            "metisfl.simulate() was called by the module that holds your class, while the simulation imported it; put "
+            'the call under `if __name__ == "__main__":`'
+        )
+    if workers is not None and (workers < 1 or ray is not None):
+        raise RunError("workers must be at least 1, and cannot be combined with ray, which uses the whole cluster")
+    if resume and output is None:
+        raise RunError("resume=True requires output, the folder of the simulation to continue")
+    source = federation if isinstance(federation, Mapping) else Path(federation)
+    try:
+        definition = definition_of(source, learner, overrides or {})
+        scenario = scenario_of(definition, _population(population), training=training)
+        given = source if isinstance(source, Path) else None
+        folder = RunFolder(Path(output or definition.new_output()).absolute(), given)
+        shown = SimulationProgress(Console(), quiet=not progress)
+        ended = launch(
+            definition, scenario, folder, shown, resume=resume, workers=workers, ray=ray, import_paths=program_paths()
+        )
+    except (DefinitionError, InputError, LearnerCodeError, RunFolderError, DiskError) as error:
+        raise RunError(str(error)) from error
+    except OSError as error:
+        raise RunError(f"the simulation cannot continue: {error}") from error
+    again = f"metisfl.simulate(…, output={shown_path(folder.root)!r}, resume=True)"
+    text = "\n".join(ending_lines(ended, folder, again))
+    if ended.outcome.interrupted:
+        raise KeyboardInterrupt(text)
+    if not ended.outcome.complete or ended.summary is None:
+        raise RunError(text)
+    return SimulationResult(**vars(result_of(ended.outcome, folder, text)), simulation=ended.summary)
+
+
+def _population(given: str | os.PathLike[str] | Mapping[str, Any] | None) -> Path | Population | None:
+    if given is None:
+        return None
+    return parse_population(given) if isinstance(given, Mapping) else Path(given)

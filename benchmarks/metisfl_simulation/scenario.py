@@ -1,0 +1,111 @@
+"""A Federation together with its population, and the specs that the parts of a simulation get. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
+from metisfl_simulation.errors import InputError
+from metisfl_simulation.population.clients import Clients
+from metisfl_simulation.population.file import Population
+from metisfl_simulation.support import refusals
+
+_MAX_REPLICAS = 10_000
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """Raises InputError if it cannot be simulated."""
+
+    federation: Federation
+    """As the user has written it."""
+
+    population: Population
+    clients: Clients
+    training: bool = True
+
+    def __post_init__(self) -> None:
+        if problems := refusals(self.federation.spec) or self._size_problems():
+            raise InputError("\n".join(problems))
+
+    @property
+    def capacity(self) -> int:
+        """Maximum number of connected clients."""
+        return min(self.population.max_connected, len(self.clients))
+
+    @property
+    def rotates(self) -> bool:
+        """Whether clients must leave to make room for others."""
+        return self.capacity < len(self.clients)
+
+    @cached_property
+    def whole(self) -> Federation:
+        """With a learner for each client."""
+        return self._with_sizes(self.clients.sizes)
+
+    @cached_property
+    def connected(self) -> Federation:
+        """With as many learners as can be connected. Quorum and memory are planned for these."""
+        return self._with_sizes(self._connected_sizes)
+
+    @cached_property
+    def partitions(self) -> PartitionPlan:
+        return PartitionPlan.of(self.whole.spec)
+
+    @property
+    def for_controller(self) -> Federation:
+        """Without training, the controller only gets the fields that decide who works when."""
+        if self.training:
+            return self.connected
+        spec = self.connected.spec
+        limits = {"max_rounds", "max_duration_seconds", "too_few_learners_seconds"}
+        timing = FederationSpec.model_construct(
+            learner=spec.learner,
+            learner_groups=spec.learner_groups,
+            training=spec.training,
+            protocol=spec.protocol,
+            selection=spec.selection,
+            termination=type(spec.termination)(**spec.termination.model_dump(include=limits)),
+        )
+        return self.connected.model_copy(update={"spec": timing})
+
+    @property
+    def _connected_sizes(self) -> dict[str, int]:
+        sizes = self.clients.sizes
+        shares = {name: size * self.capacity // len(self.clients) for name, size in sizes.items()}
+        # What rounding down has left goes to the groups with the smallest shares.
+        growing = sorted((name for name in sizes if shares[name] < sizes[name]), key=shares.__getitem__)
+        return shares | {name: shares[name] + 1 for name in growing[: self.capacity - sum(shares.values())]}
+
+    def _with_sizes(self, sizes: Mapping[str, int]) -> Federation:
+        """Not validated, because the schema has limits for pods."""
+        groups = [
+            group.model_copy(
+                update={"replicas": sizes.get(group.name, group.size), "external": False, "max_learners": None}
+            )
+            for group in self.federation.spec.learner_groups
+        ]
+        spec = self.federation.spec.model_copy(update={"learner_groups": groups})
+        return self.federation.model_copy(update={"spec": spec})
+
+    def _size_problems(self) -> list[str]:
+        spec, count = self.federation.spec, len(self.clients)
+        if not count:
+            return ["the population has no clients"]
+        if (partitions := spec.learner.partitions or count) < count:
+            return [f"spec.learner.partitions is {partitions}, but the population has {count} clients; remove it"]
+        limit = f"maxConnected is {self.capacity}" if self.rotates else f"the population has {count} clients"
+        member = spec.selection.round_robin or spec.selection.power_of_choice or spec.selection.custom
+        wanted = max(member.learners if member else 0, spec.selection.min_learners or 0)
+        if wanted > self.capacity:
+            return [f"{limit}, but spec.selection needs {wanted} learners for a round"]
+        sizes = self._connected_sizes
+        if max(sizes.values()) <= _MAX_REPLICAS:
+            try:
+                parse_federation(self._with_sizes(sizes).model_dump(mode="json", by_alias=True, exclude_none=True))
+            except SpecError as error:
+                return [f"{limit}: {problem}" for problem in error.problems]
+        return []

@@ -1,0 +1,113 @@
+"""What workers are asked to do, and their answers.
+
+A job has everything that its result depends on, including the client's state. So any worker can do it, and the job of a
+lost worker can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import Federation
+from metisfl.wire.layout import Buffer
+from metisfl_learner.tasks.execution import ReceivedModel
+from metisfl_learner.user_code.checks import Description
+
+State = Mapping[str, bytes]
+"""The files of a client's state directory, by relative path."""
+
+
+@dataclass(frozen=True)
+class Setup:
+    """What is the same for all jobs."""
+
+    federation: Federation
+    uid: str
+    partitions: PartitionPlan
+    frozen_file: Path
+    """The federation's frozen tensors, for learners that have others."""
+
+
+@dataclass(frozen=True, eq=False)
+class Version:
+    """A model version as learners receive it. Workers keep the last one, so it is not sent with every job."""
+
+    received: ReceivedModel
+
+
+@dataclass(frozen=True)
+class Introduce:
+    """Create the first learner. `probe`: also find out whether a new instance trains like one that is kept."""
+
+    learner: str
+    probe: bool
+
+
+@dataclass(frozen=True)
+class Introduction:
+    description: Description
+    framework: str
+    capabilities: Sequence[pb.Capability.ValueType]
+    repeatable: bool
+
+
+@dataclass(frozen=True)
+class Measure:
+    """Find the numbers of training and held-out examples of these learners."""
+
+    learners: Sequence[str]
+    expected: Description
+
+
+@dataclass(frozen=True)
+class Measurements:
+    sizes: Sequence[tuple[int, int]]
+    setup_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class Execute:
+    """Do a task of the controller. Without `train`, a training task ends after its evaluation."""
+
+    learner: str
+    task: pb.Task
+    state: State
+    evaluate: bool
+    train: bool
+
+
+@dataclass(frozen=True)
+class Upload:
+    header: pb.UploadHeader
+    sections: Sequence[Buffer]
+
+
+@dataclass
+class Executed:
+    state: State = field(default_factory=dict)
+    state_if_accepted: State | None = None
+    """Set if the state changes when the controller accepts the update."""
+
+    evaluation: pb.Evaluation | None = None
+    uploads: Sequence[Upload] = ()
+    """The result, after the frozen tensors of an initial model."""
+
+    failure: str = ""
+    warnings: Sequence[pb.LearnerWarning] = ()
+    setup_seconds: float = 0.0
+    training_seconds: float = 0.0
+
+
+@dataclass(frozen=True)
+class Fatal:
+    """The answer to any job if a learner's process would have ended."""
+
+    message: str
+
+
+Job = Introduce | Measure | Execute
+Answer = Introduction | Measurements | Executed | Fatal

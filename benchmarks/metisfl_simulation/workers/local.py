@@ -1,0 +1,59 @@
+"""Workers that are processes on this machine."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Mapping
+from multiprocessing.connection import Connection
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from metisfl_simulation.children import spawn
+from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
+from metisfl_simulation.workers.pool import WorkerLostError
+
+
+class LocalWorker:
+    """Implements `Worker`."""
+
+    def __init__(self, setup: Setup, environment: Mapping[str, str], log: Path) -> None:
+        self._setup = setup
+        self._environment = environment
+        self._log = log
+        self._running: tuple[subprocess.Popen[bytes], Connection, TemporaryDirectory[str]] | None = None
+
+    async def start(self) -> None:
+        scratch = TemporaryDirectory(prefix="metisfl-worker-", ignore_cleanup_errors=True)
+        self._running = *spawn("metisfl_simulation.workers", self._environment, self._log), scratch
+        await self._exchange((self._setup, Path(scratch.name)))
+
+    async def run(self, job: Job, version: Version | None) -> Answer:
+        answer: Answer = await self._exchange((job, version and version.received))
+        return answer
+
+    def stop(self) -> None:
+        if self._running is not None:
+            process, connection, scratch = self._running
+            self._running = None
+            process.kill()
+            process.wait()
+            connection.close()
+            scratch.cleanup()
+
+    async def _exchange(self, message: object) -> Any:
+        """The worker reads and writes whole messages at once, so only the wait between them is asynchronous."""
+        assert self._running is not None
+        process, connection, _ = self._running
+        loop, readable = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_reader(connection.fileno(), readable.set)
+        try:
+            connection.send(message)
+            await readable.wait()
+            return connection.recv()
+        except (EOFError, OSError) as error:
+            process.kill()
+            raise WorkerLostError(f"its exit status is {process.wait()}; see {self._log}") from error
+        finally:
+            loop.remove_reader(connection.fileno())

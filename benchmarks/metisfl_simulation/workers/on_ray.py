@@ -1,0 +1,109 @@
+"""Workers that are actors in a Ray cluster."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import mkdtemp
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import ray
+
+from metisfl.host.search_path import put_standard_library_first
+from metisfl_learner.tasks.execution import ReceivedModel
+from metisfl_simulation.errors import SimulationError
+from metisfl_simulation.states import write_state
+from metisfl_simulation.workers.jobs import Answer, Job, Setup, Version
+from metisfl_simulation.workers.pool import WorkerLostError
+from metisfl_simulation.workers.runner import Runner
+
+MAX_CODE_BYTES = 64 << 20
+
+
+@contextmanager
+def ray_workers(
+    address: str, setup: Setup, import_paths: Iterable[Path], environment: Mapping[str, str]
+) -> Iterator[list[RayWorker]]:
+    """One worker for each GPU of the cluster, or for each CPU if it has no GPU. Raises SimulationError."""
+    code = _code_in(import_paths)
+    try:
+        ray.init(address=address)
+    except (ConnectionError, ValueError, RuntimeError) as error:
+        raise SimulationError(f"cannot connect to the Ray cluster at {address}: {error}") from error
+    try:
+        resources = ray.cluster_resources()
+        gpus, cpus = int(resources.get("GPU", 0)), int(resources.get("CPU", 0))
+        if not cpus:
+            raise SimulationError(f"the Ray cluster at {address} has no CPUs for workers")
+        options = {"num_cpus": 1, "num_gpus": min(gpus, 1), "runtime_env": {"env_vars": dict(environment)}}
+        actor, arguments = ray.remote(**options)(_Actor), (setup, ray.put(code))
+        stored: WeakKeyDictionary[Version, Any] = WeakKeyDictionary()
+        yield [RayWorker(actor, arguments, stored) for _ in range(min(gpus or cpus, cpus))]
+    finally:
+        ray.shutdown()
+
+
+class RayWorker:
+    """Implements `Worker`. `stored`: the versions in Ray's object store, which all workers share."""
+
+    def __init__(self, actor_class: Any, arguments: tuple[Any, ...], stored: WeakKeyDictionary[Version, Any]) -> None:
+        self._class = actor_class
+        self._arguments = arguments
+        self._stored = stored
+        self._actor: Any = None
+
+    async def start(self) -> None:
+        """If its node was lost, this waits until the cluster has room again."""
+        self._actor = self._class.remote()
+        await _result(self._actor.start.remote(*self._arguments))
+
+    async def run(self, job: Job, version: Version | None) -> Answer:
+        if version is not None and version not in self._stored:
+            self._stored[version] = ray.put(version.received)
+        answer: Answer = await _result(self._actor.run.remote(job, version and self._stored[version]))
+        return answer
+
+    def stop(self) -> None:
+        if self._actor is not None:
+            ray.kill(self._actor)
+            self._actor = None
+
+
+class _Actor:
+    def start(self, setup: Setup, code: Mapping[str, bytes]) -> None:
+        scratch = Path(mkdtemp(prefix="metisfl-worker-", dir=ray.get_runtime_context().get_temp_dir()))
+        write_state(scratch / "code", code, {})
+        sys.path.insert(0, str(scratch / "code"))
+        put_standard_library_first(setup.federation.spec.learner.entrypoint)
+        self._runner = Runner(setup, scratch)
+
+    def run(self, job: Job, model: ReceivedModel | None) -> Answer:
+        return self._runner.run(job, model)
+
+
+async def _result(reference: Any) -> Any:
+    try:
+        return await reference
+    except ray.exceptions.RayTaskError as error:
+        raise SimulationError(f"a worker on Ray has failed: {error}") from error
+    except ray.exceptions.RayError as error:
+        raise WorkerLostError(f"Ray reports {type(error).__name__}") from error
+
+
+def _code_in(folders: Iterable[Path]) -> dict[str, bytes]:
+    """The modules and packages in these folders, by relative path. Earlier folders take precedence."""
+    files: dict[str, Path] = {}
+    for folder in folders:
+        packages = [marker.parent for marker in folder.glob("*/__init__.py")]
+        found = [*folder.glob("*.py"), *folder.glob("given_learner.pickle")]
+        for file in [*found, *(file for package in packages for file in package.rglob("*.py"))]:
+            files.setdefault(str(file.relative_to(folder)), file)
+    if sum(file.stat().st_size for file in files.values()) > MAX_CODE_BYTES:
+        raise SimulationError(
+            f"the Python files beside the Federation have more than {MAX_CODE_BYTES >> 20} MiB; move it to a folder "
+            "with only its own code"
+        )
+    return {name: file.read_bytes() for name, file in files.items()}

@@ -1,0 +1,125 @@
+"""Distributes jobs to workers, and repeats the jobs of workers that are lost."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from metisfl_simulation.errors import SimulationError
+from metisfl_simulation.workers.jobs import Answer, Fatal, Job, Version
+
+A = TypeVar("A")
+
+MAX_ATTEMPTS = 3
+"""A job that has ended this many workers is the cause."""
+
+
+class WorkerLostError(Exception):
+    """The worker's process has ended."""
+
+
+class Worker(Protocol):
+    """One process, which can be started again after it was lost. `start` and `run` raise WorkerLostError."""
+
+    async def start(self) -> None:
+        """Returns when the process can do jobs."""
+
+    async def run(self, job: Job, version: Version | None) -> Answer:
+        """`version`: None if the job needs no model, or the same as the worker has got last."""
+
+    def stop(self) -> None:
+        """End the process. Can be called repeatedly."""
+
+
+@dataclass
+class _Request:
+    job: Job
+    version: Version | None
+    answer: asyncio.Future[Answer]
+    attempts: int = 0
+
+
+class Workers:
+    """Jobs are started in the order of submission. `patience`: seconds to wait for one answer."""
+
+    def __init__(self, workers: Sequence[Worker], patience: float, note: Callable[[str], None]) -> None:
+        self.count = len(workers)
+        self._patience = patience
+        self._note = note
+        self._queue: asyncio.Queue[_Request] = asyncio.Queue()
+        self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._serving = [asyncio.create_task(self._serve(worker)) for worker in workers]
+        for task in self._serving:
+            task.add_done_callback(self._ended)
+
+    def submit(self, job: Job, version: Version | None = None) -> asyncio.Future[Answer]:
+        """If the future is cancelled before a worker is free, the job is skipped."""
+        request = _Request(job, version, asyncio.get_running_loop().create_future())
+        self._queue.put_nowait(request)
+        return request.answer
+
+    async def answer(self, submitted: asyncio.Future[Answer], kind: type[A]) -> A:
+        """Raises SimulationError if the learner cannot work, or if no worker answers."""
+        if not submitted.done():
+            waited: list[asyncio.Future[Answer] | asyncio.Future[None]] = [submitted, self._broken]
+            await asyncio.wait(waited, timeout=self._patience, return_when=asyncio.FIRST_COMPLETED)
+        if self._broken.done():
+            self._broken.result()
+        if not submitted.done():
+            raise SimulationError(
+                f"no worker has answered for {self._patience:.0f} s; for such long tasks, raise roundDeadlineSeconds"
+            )
+        answer = submitted.result()
+        if isinstance(answer, Fatal):
+            raise SimulationError(answer.message)
+        assert isinstance(answer, kind)
+        return answer
+
+    async def close(self) -> None:
+        for task in self._serving:
+            task.cancel()
+        await asyncio.gather(*self._serving, return_exceptions=True)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) and not self._broken.done():
+            self._broken.set_exception(error)
+
+    async def _serve(self, worker: Worker) -> None:
+        failed_starts = 0
+        while True:
+            try:
+                failed_starts += 1
+                await worker.start()
+                failed_starts = 0
+                await self._work(worker)
+            except WorkerLostError as error:
+                if failed_starts == MAX_ATTEMPTS:
+                    raise SimulationError(f"a worker cannot be started: {error}") from error
+                self._note(f"a worker was lost, and others do its work until it is replaced: {error}")
+            finally:
+                worker.stop()
+
+    async def _work(self, worker: Worker) -> None:
+        last: Version | None = None
+        while True:
+            request = await self._queue.get()
+            if request.answer.done():
+                continue
+            try:
+                answer = await worker.run(request.job, None if request.version is last else request.version)
+            except WorkerLostError as error:
+                self._repeat(request, error)
+                raise
+            last = request.version or last
+            if not request.answer.done():
+                request.answer.set_result(answer)
+
+    def _repeat(self, request: _Request, error: WorkerLostError) -> None:
+        request.attempts += 1
+        if request.attempts < MAX_ATTEMPTS:
+            self._queue.put_nowait(request)
+        elif not request.answer.done():
+            whose = getattr(request.job, "learner", "a learner")
+            request.answer.set_result(Fatal(f"the code of {whose} has ended {MAX_ATTEMPTS} workers: {error}"))

@@ -1,0 +1,198 @@
+"""Does the jobs of one worker, with a new instance of the user's learner class for each."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from tempfile import mkdtemp
+
+import numpy as np
+
+from metisfl import logs
+from metisfl.federation.terms import table_of, training_of, transport_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.capabilities import announced
+from metisfl.wire.layout import Buffer, aligned_zeros
+from metisfl_learner.commands.learners import LocalLearner
+from metisfl_learner.connection.transfers import header
+from metisfl_learner.exits import FatalError
+from metisfl_learner.learner import PartitionPlace, Progress, TaskCancelled
+from metisfl_learner.session.warnings import WarningSender
+from metisfl_learner.tasks import execution
+from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel, Result
+from metisfl_learner.user_code.checks import Description, DivergedError, LearnerError, RaisedError
+from metisfl_learner.user_code.loading import load_class
+from metisfl_simulation.states import read_state, write_state
+from metisfl_simulation.workers import jobs
+
+
+class Runner:
+    """`scratch`: a folder for the state directories of the learners that exist at the moment."""
+
+    def __init__(self, setup: jobs.Setup, scratch: Path) -> None:
+        self._setup = setup
+        self._spec = setup.federation.spec
+        self._transport = transport_of(self._spec)
+        self._table = table_of(self._spec)
+        self._groups = {group.name: group for group in self._spec.learner_groups}
+        self._scratch = scratch
+        self._threads: str | None = None
+        self._tried: set[str] = set()
+        """Groups of which a learner has passed its first try with a few examples."""
+        self._model: ReceivedModel | None = None
+        self._learner = ""
+
+    def run(self, job: jobs.Job, model: ReceivedModel | None = None) -> jobs.Answer:
+        """`model`: the job's model, unless it is that of an earlier call."""
+        if model is not None:
+            self._model = ReceivedModel(
+                _aligned(model.model), None if model.control is None else _aligned(model.control)
+            )
+        try:
+            match job:
+                case jobs.Introduce():
+                    return self._introduce(job)
+                case jobs.Measure():
+                    return self._measure(job)
+                case jobs.Execute():
+                    return self._execute(job)
+        except (FatalError, LearnerError) as error:
+            self._log(error)
+            return jobs.Fatal(f"{self._learner}: {error}")
+
+    def _introduce(self, job: jobs.Introduce) -> jobs.Introduction:
+        with self._created(job.learner, {}) as prepared:
+            kind = type(prepared.learner)
+            repeatable = not job.probe or self._is_repeatable(prepared)
+            return jobs.Introduction(prepared.description, kind.framework, announced(kind.supports), repeatable)
+
+    def _is_repeatable(self, kept: PreparedLearner) -> bool:
+        """Whether a second training has the same result in the same instance and in a new one."""
+        (model,) = execution.initialise(kept, pb.Task()).content.buffers
+        control = kept.encoder.downloads.control
+        received = ReceivedModel(model, None if control is None else control.layout.allocate())
+
+        def train(prepared: PreparedLearner, round: int) -> Buffer:
+            settings = replace(training_of(self._spec.training, seed=round), steps=2).message()
+            task = pb.Task(task_id=str(round), round=round, model_version=round - 1, training=settings)
+            result = execution.train(prepared, task, received, Progress())
+            prepared.encoder.accepted(task.task_id)
+            return result.content.buffers[0]
+
+        try:
+            train(kept, 1)
+            state, expected = _state_of(kept), train(kept, 2)
+            with self._created(kept.context.learner_id, state) as new:
+                return np.array_equal(train(new, 2), expected)
+        except (LearnerError, TaskCancelled):
+            return True  # The first real task reports it.
+
+    def _measure(self, job: jobs.Measure) -> jobs.Measurements:
+        began, sizes = time.perf_counter(), []
+        for learner in job.learners:
+            with self._created(learner, {}) as prepared:
+                _require_same_model(job.expected, prepared.description)
+                sizes.append((prepared.description.train_examples, prepared.description.test_examples))
+        return jobs.Measurements(sizes, time.perf_counter() - began)
+
+    def _execute(self, job: jobs.Execute) -> jobs.Executed:
+        began, done, task = time.perf_counter(), jobs.Executed(), job.task
+        with self._created(job.learner, job.state) as created:
+            prepared = replace(created, without_ties=True) if task.without_ties else created
+            prepared.context.warnings.round = task.round
+            self._load_frozen(prepared, task)
+            done.setup_seconds = time.perf_counter() - began
+            try:
+                self._work(prepared, job, done)
+            except (RaisedError, DivergedError, TaskCancelled) as error:
+                self._log(error)
+                done.failure = f"{error} (task of round {task.round})"
+            done.training_seconds = time.perf_counter() - began - done.setup_seconds
+            done.warnings = list(
+                WarningSender(prepared.context.warnings, share_text=True).attach(pb.LearnerMessage()).warnings
+            )
+            done.state = _state_of(prepared)
+            if done.uploads and prepared.encoder.stateful:
+                prepared.encoder.accepted(task.task_id)
+                done.state_if_accepted = _state_of(prepared)
+        return done
+
+    def _work(self, prepared: PreparedLearner, job: jobs.Execute, done: jobs.Executed) -> None:
+        task, progress = job.task, Progress()
+        if task.kind == pb.TASK_KIND_INITIALISE:
+            done.uploads = _uploads(execution.initialise(prepared, task))
+            return
+        assert self._model is not None
+        if job.evaluate:
+            done.evaluation = execution.evaluate(prepared, task, self._model.model, progress)
+        if job.train:
+            if task.local_baseline:
+                execution.train_baseline(prepared, task, self._model, progress)
+            done.uploads = _uploads(execution.train(prepared, task, self._model, progress))
+
+    def _load_frozen(self, prepared: PreparedLearner, task: pb.Task) -> None:
+        own, path = prepared.description.unsent.frozen, self._setup.frozen_file
+        if own is None or task.frozen_sha256.hex() in ("", own.sha256):
+            return
+        if not path.exists():
+            raise LearnerError(f"it needs the frozen tensors in {path}; put --output on storage that all nodes share")
+        with path.open("rb") as file:
+            execution.load_frozen(prepared, file)
+
+    @contextmanager
+    def _created(self, learner: str, state: jobs.State) -> Iterator[PreparedLearner]:
+        """A learner with these files in its state directory. Raises FatalError."""
+        self._learner, entrypoint = learner, self._spec.learner.entrypoint
+        name, _, ordinal = learner.rpartition("-")
+        group, plan, federation = self._groups[name], self._setup.partitions, self._setup.federation.metadata.name
+        share = (0, 1) if group.evaluates_only else (plan.index(name, int(ordinal)), plan.count)
+        folder = Path(mkdtemp(dir=self._scratch))
+        try:
+            write_state(folder, state, {})
+            parameters = {**self._spec.learner.parameters, **group.parameters}
+            local = LocalLearner(
+                learner, federation, parameters, PartitionPlace(*share), group.evaluates_only, False, self._table
+            )
+            context = replace(local.context(), state_dir=folder)
+            first = name not in self._tried or context.parameters.get("threads") != self._threads
+            prepared = execution.prepare(
+                entrypoint, load_class(entrypoint), context, self._transport, self._setup.uid, first=first
+            )
+            self._tried.add(name)
+            self._threads = context.parameters.get("threads")
+            yield prepared
+        finally:
+            shutil.rmtree(folder)
+
+    def _log(self, error: BaseException) -> None:
+        logs.logger(__name__, learner=self._learner).error("%s", error, exc_info=error.__cause__)
+
+
+def _aligned(buffer: Buffer) -> Buffer:
+    """A copy with the alignment of a download, on which the rounding of some libraries depends."""
+    copy = aligned_zeros(buffer.size)
+    copy[:] = buffer
+    return copy
+
+
+def _state_of(prepared: PreparedLearner) -> jobs.State:
+    assert prepared.state_dir is not None
+    return read_state(prepared.state_dir)
+
+
+def _uploads(result: Result) -> list[jobs.Upload]:
+    contents = [content for content in (result.frozen, result.content) if content is not None]
+    return [jobs.Upload(header("", result, content).header, content.buffers) for content in contents]
+
+
+def _require_same_model(expected: Description, found: Description) -> None:
+    """The controller only gets the first learner's description. Raises LearnerError."""
+    if differences := expected.input_names.difference(found.input_names):
+        raise LearnerError("it has other input names than the first learner: " + "; ".join(differences))
+    differences = expected.layout.difference(found.layout) or expected.unsent.difference(found.unsent)
+    if differences:
+        raise LearnerError("its model has another layout than the first learner's: " + "; ".join(differences))

@@ -1,0 +1,90 @@
+"""Runs `metisfl simulate` and `metisfl run` in a folder with the learner of these tests."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.kernels import compile_once
+
+compile_once()
+
+SECONDS = 100
+STATEFUL = {
+    "aggregation": {"rule": "Scaffold", "deterministic": True, "serverOptimizer": {"type": "Momentum"}},
+    "transport": {"codec": "TopK", "topK": {"fraction": "0.5"}},
+    "selection": {"type": "Random", "random": {"fraction": "0.6"}, "minLearners": 5},
+}
+"""A federation with state at the controller and at the clients."""
+
+
+@dataclass(frozen=True)
+class Project:
+    folder: Path
+
+    @classmethod
+    def create(cls, folder: Path, population: dict[str, Any] | None = None, **spec: Any) -> Project:
+        """Five learners and four rounds, unless `spec` says otherwise."""
+        shutil.copy(Path(__file__).with_name("clients.py"), folder)
+        spec = {
+            "learner": {"entrypoint": "clients:Client", "parameters": spec.pop("parameters", {})},
+            "learnerGroups": [{"name": "a", "replicas": 5}],
+            "training": {"batchSize": 10},
+            "termination": {"maxRounds": 4},
+            **spec,
+        }
+        head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
+        (folder / "federation.yaml").write_text(yaml.safe_dump(head | {"spec": spec}))
+        if population is not None:
+            (folder / "population.yaml").write_text(yaml.safe_dump(population))
+        return cls(folder)
+
+    def start(self, output: str, *options: str, command: str = "simulate") -> subprocess.Popen[str]:
+        if (self.folder / "population.yaml").exists():
+            options = (*options, "--population", "population.yaml")
+        arguments = [
+            sys.executable,
+            "-m",
+            "metisfl",
+            command,
+            "federation.yaml",
+            "--output",
+            output,
+            "--json",
+            *options,
+        ]
+        return subprocess.Popen(arguments, cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+    def finish(self, process: subprocess.Popen[str], status: int = 0) -> dict[str, Any]:
+        """The JSON result, and the other output as "text"."""
+        with process:
+            try:
+                out, text = process.communicate(timeout=SECONDS)
+            finally:
+                process.kill()
+        assert process.returncode == status, out + text
+        return json.loads(out or "{}") | {"text": text}
+
+    def simulate(self, output: str, *options: str, status: int = 0) -> dict[str, Any]:
+        return self.finish(self.start(output, *options), status)
+
+    def query(self, output: str, sql: str) -> list[Any]:
+        with closing(sqlite3.connect(self.folder / output / "history.sqlite")) as history:
+            return history.execute(sql).fetchall()
+
+    def bits(self, output: str) -> Any:
+        """All versions, who contributed to them, and the published file."""
+        return (
+            self.query(output, "SELECT version, sha256 FROM versions ORDER BY version"),
+            self.query(output, "SELECT round, learner, standing, examples, batches FROM participants ORDER BY 1, 2"),
+            (self.folder / output / "model.safetensors").read_bytes(),
+        )

@@ -1,0 +1,107 @@
+"""Simulated time, losses and traffic, against values that are worked out by hand."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import metisfl
+from tests.integration.simulation.commands import Project
+
+MODEL_BYTES = 32
+DURATIONS = "SELECT ended_at - started_at FROM rounds ORDER BY number"
+
+
+def test_time_waste_and_traffic_with_a_straggler(tmp_path: Path) -> None:
+    """Client k trains on k + 1 batches. With 1 s for each transfer, they take 3, 4, 5, 6 and 52 s."""
+    (tmp_path / "trace.csv").write_text("batchSeconds,bytesPerSecond\n" + "1,32\n" * 4 + "10,32\n")
+    project = Project.create(
+        tmp_path,
+        {"groups": [{"name": "a", "trace": "trace.csv"}]},
+        protocol={"synchronous": {"quorumPercent": 80, "roundDeadlineSeconds": 20}},
+    )
+    result = project.simulate("out")
+    assert project.query("out", DURATIONS) == [(20.0,)] * 4
+    # The straggler's metrics arrive before it trains.
+    assert project.query("out", "SELECT DISTINCT examples FROM evaluations") == [(25,)]
+    found = result["simulation"]
+    assert (found["simulatedSeconds"], found["tasks"], found["usedTasks"]) == (4 * 20 + 1, 20, 16)
+    assert (found["usedSeconds"], found["wastedSeconds"]) == (4 * 18, 4 * 20)
+    assert (found["bytesSent"], found["bytesReceived"]) == (25 * MODEL_BYTES, 16 * MODEL_BYTES)
+    assert found["neverChosen"] == {"a": 0}
+
+
+def crowd(clients: int) -> dict[str, Any]:
+    group = {"name": "a", "clients": clients, "batchSeconds": {"median": 20, "sigma": 1}, "bytesPerSecond": 100}
+    return {"maxConnected": 40, "groups": [group | {"lostPercent": 10, "availablePercent": 50}]}
+
+
+ROUNDS = {
+    "selection": {"type": "Random", "random": {"fraction": "0.25"}},
+    "protocol": {"synchronous": {"overSelect": 3, "quorumPercent": 50}},
+}
+LATE = ROUNDS | {"protocol": {"synchronous": {"overSelect": 3, "quorumPercent": 50, "lateUpdates": "NextRound"}}}
+SEMI = ROUNDS | {"protocol": {"type": "SemiSynchronous", "semiSynchronous": {"quorumPercent": 50}}}
+BUFFERED = {"protocol": {"type": "Asynchronous", "asynchronous": {"bufferSize": 10}}}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("spec", [ROUNDS, LATE, SEMI, BUFFERED], ids=["rounds", "late", "semi", "buffered"])
+def test_a_crowd_gives_the_same_result_with_any_number_of_workers(tmp_path: Path, spec: dict[str, Any]) -> None:
+    project = Project.create(tmp_path, crowd(2000), termination={"maxRounds": 20}, **spec)
+    one, two = (project.simulate(workers, "--workers", workers) for workers in ("1", "2"))
+    assert project.bits("1") == project.bits("2")
+    found = one["simulation"]
+    assert {key: value for key, value in found.items() if "real" not in key}.items() <= two["simulation"].items()
+    assert one["metrics"]["loss"] < 0.3 * project.query("1", "SELECT value FROM evaluations WHERE version = 0")[0][0]
+    assert found["usedTasks"] == len(project.query("1", "SELECT id FROM tasks"))
+    assert 0.02 < found["lostTasks"] / found["tasks"] < 0.2
+    never = set((tmp_path / "1" / "never-chosen.txt").read_text().split())
+    took_part = {name for (name,) in project.query("1", "SELECT learner FROM participants")}
+    assert len(never) == found["neverChosen"]["a"] >= 2000 - found["tasks"]
+    assert len(took_part) > 100
+    assert not never & took_part
+
+
+def test_without_training_from_python(tmp_path: Path) -> None:
+    target = {"maxRounds": 30, "targetMetric": {"name": "loss", "atMost": "1000"}}
+    Project.create(tmp_path, termination=target, transport={"codec": "BFloat16"}, **ROUNDS)
+    result = metisfl.simulate(
+        tmp_path / "federation.yaml", population=crowd(50_000), training=False, output=tmp_path / "out", progress=False
+    )
+    found = result.simulation
+    assert (result.rounds, found.clients, found.seconds_to_target) == (30, 50_000, None)
+    assert 30 * 5 <= found.used_tasks <= 30 * 10 < found.tasks
+    assert found.used_tasks * MODEL_BYTES / 2 <= found.bytes_received < found.tasks * MODEL_BYTES / 2
+    assert not result.model_file.exists()
+
+
+@pytest.mark.slow
+def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
+    target = {"maxRounds": 50, "targetMetric": {"name": "loss", "atMost": "20"}}
+    result = Project.create(tmp_path, {"groups": [{"name": "a", "batchSeconds": 2}]}, termination=target).simulate(
+        "out"
+    )
+    assert result["reason"] == "TargetMetricReached"
+    assert result["simulation"]["secondsToTarget"] == pytest.approx(5 * 2 * result["rounds"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("parameters", "status", "text"),
+    [
+        ({"quirk": "raise"}, 0, "TaskFailed (a-1, 4 rounds): train() raised ValueError: no luck (clients.py, line"),
+        ({"quirk": "attribute", "quirky": "0"}, 0, "LearnerNotRepeatable"),
+        ({"quirk": "shape"}, 1, "a-1: "),
+    ],
+)
+def test_problems_of_the_learner_are_named(tmp_path: Path, parameters: dict[str, str], status: int, text: str) -> None:
+    assert text in Project.create(tmp_path, parameters=parameters).simulate("out", status=status)["text"]
+
+
+@pytest.mark.slow
+def test_too_few_available_clients_end_the_simulation(tmp_path: Path) -> None:
+    result = Project.create(tmp_path, {"groups": [{"name": "a", "availablePercent": 1}]}).simulate("out", status=1)
+    assert "a round needs 5; lower spec.selection.minLearners" in result["message"]

@@ -1,0 +1,26 @@
+"""`metisfl simulate --ray` on a real cluster. `make ray` runs it."""
+
+from __future__ import annotations
+
+import json
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+from benchmarks.experiments.simulators.isolation import without_network
+from tests.integration.simulation.commands import STATEFUL, Project
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(sys.platform != "linux" or not find_spec("ray"), reason="needs Linux and Ray: run `make ray`")
+def test_the_result_is_that_of_a_run_although_a_node_is_killed(tmp_path: Path) -> None:
+    if without_network(["true"], 10).returncode:
+        pytest.skip("cannot create a network namespace, and Ray is never started without one")
+    project = Project.create(tmp_path, **STATEFUL, termination={"maxRounds": 8})
+    project.finish(project.start("run", command="run"))
+    done = without_network([sys.executable, "-m", "tests.ray.two_nodes", str(tmp_path)], 240)
+    assert done.returncode == 0, done.stdout
+    assert "a worker was lost" in json.loads((tmp_path / "result.json").read_text())["text"]
+    assert project.bits("ray") == project.bits("run")
