@@ -101,10 +101,10 @@ class Download:
     """The download of an encoded version. `arriving` has the progress of each section, from which another attempt
     continues."""
 
-    def __init__(self, version: int, sections: Sections) -> None:
+    def __init__(self, version: int, sections: Sections, allocate: Callable[[int], Buffer] = aligned_zeros) -> None:
         self.version = version
         self.sections = sections
-        self.buffer: Buffer = aligned_zeros(sections.nbytes)
+        self.buffer = allocate(sections.nbytes)
         self.arriving = Reassembly(*sections.sizes)
 
     @property

@@ -11,6 +11,7 @@ from typing import TypeAlias, TypeVar
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
+from metisfl_learner.connection.reused_memory import ReusedMemory
 from metisfl_learner.connection.transfers import (
     Download,
     FrozenDownload,
@@ -93,6 +94,7 @@ class TaskHandlers:
         self._share_sums = share_sums
         self._loaded_sha256: str | None = None
         """Checksum of the frozen tensors that have replaced the learner's own."""
+        self._memory = ReusedMemory()
         self._download_seconds = 0.0
         """How long the last download of a model took."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
@@ -164,7 +166,7 @@ class TaskHandlers:
 
     async def _download_model(self, running: RunningTask) -> ReceivedModel:
         await self._ensure_frozen(running)
-        download = Download(running.task.model_version, running.prepared.encoder.downloads)
+        download = Download(running.task.model_version, running.prepared.encoder.downloads, self._memory.allocate)
         attached = await _take_attached(running, download)
         if not attached:
             await self._download(running, download)

@@ -1,0 +1,27 @@
+"""Memory for downloads. New pages cost more CPU time than receiving into them, because the kernel has to clear them."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable
+
+import numpy as np
+
+from metisfl.wire.layout import Buffer, aligned_zeros
+
+
+class ReusedMemory:
+    """Hands out the same memory again if nothing refers to it any more. The user's code may keep received weights."""
+
+    def __init__(self) -> None:
+        self._memory = aligned_zeros(0)
+        self._in_use: Callable[[], Buffer | None] = lambda: None
+
+    def allocate(self, nbytes: int) -> Buffer:
+        """An aligned buffer, with zeros or with what the last one contained."""
+        if self._in_use() is not None or self._memory.size != nbytes:
+            self._memory = aligned_zeros(nbytes)
+        # Views of an array over a memoryview refer to that array, so it exists as long as any of them.
+        buffer: Buffer = np.frombuffer(self._memory.data, np.uint8)
+        self._in_use = weakref.ref(buffer)
+        return buffer

@@ -1,0 +1,26 @@
+"""The memory of a download is reused, but never while the user's code can still read it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+
+from metisfl_learner.connection.reused_memory import ReusedMemory
+
+
+@pytest.mark.parametrize("nbytes", [1024, 4 << 20])
+@pytest.mark.parametrize("keep", [lambda view: view, lambda view: view[1:].T, memoryview, torch.from_numpy])
+def test_memory_is_reused_once_the_last_view_is_gone(nbytes: int, keep: Callable[[Any], Any]) -> None:
+    memory = ReusedMemory()
+    kept = keep(memory.allocate(nbytes)[64:].view(np.float32).reshape(-1, 4))
+    second = memory.allocate(nbytes)
+    second[:] = 7
+    assert not np.asarray(kept).any()
+    assert second.ctypes.data % 64 == 0
+    del second
+    assert (memory.allocate(nbytes) == 7).all()
+    assert memory.allocate(nbytes + 1).size == nbytes + 1
