@@ -3,18 +3,24 @@ upload. Each saves a round trip, and the messages that it takes."""
 
 from __future__ import annotations
 
+import asyncio
+
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire import frames
 from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.transfers.downloads import RetiredError
+
+AT_A_TIME = 16
+"""Number of models that are attached in one pass of the event loop. It frees the copies that were sent in between."""
 
 
 class Attachments:
     """For one Tasks stream of a learner with capability Attachments. Call `end_grant` when the stream ends."""
 
-    def __init__(self, conductor: Conductor) -> None:
+    def __init__(self, conductor: Conductor, turn: asyncio.Semaphore) -> None:
+        """`turn`: the same for all streams, with the value AT_A_TIME."""
         self._conductor = conductor
+        self._turn = turn
         self._granted = ""
         """The last task with a grant."""
         self._has_downloaded = False
@@ -46,8 +52,11 @@ class Attachments:
         model = self._conductor.served.newest
         if model is None or model.version != task.model_version or model.nbytes > ATTACHED_BYTES:
             return task
+        async with self._turn:
+            await asyncio.sleep(0)
         try:
-            messages = [frames.encode(message) async for message in model.stream((), self._conductor.metrics.sent)]
+            attachment = await model.attachment()
         except RetiredError:
             return task
-        return b"".join((task.SerializeToString(), *frames.attachment(pb.Task.DOWNLOAD_FIELD_NUMBER, messages)))
+        self._conductor.metrics.sent(attachment.payload)
+        return b"".join((task.SerializeToString(), *attachment.pieces))

@@ -27,7 +27,7 @@ from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.connections import StreamRefusedError, TaskStream
 from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.gate import Gate, NotAdmittedError
-from metisfl_controller.server.attachments import Attachments
+from metisfl_controller.server.attachments import AT_A_TIME, Attachments
 from metisfl_controller.server.calls import Context, abort, admitted, first_message, holder, next_message
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
@@ -46,6 +46,7 @@ class Servicer:
         self._conductor = conductor
         self._gate = gate
         self._audit = audit
+        self._attaching = asyncio.Semaphore(AT_A_TIME)
 
     # ---- Join and Leave
 
@@ -99,7 +100,7 @@ class Servicer:
     async def tasks(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
         stream = await self._open(messages, context)
         reader = asyncio.ensure_future(self._read(stream, messages, context))
-        attachments = Attachments(self._conductor) if stream.learner.attachments else None
+        attachments = Attachments(self._conductor, self._attaching) if stream.learner.attachments else None
         try:
             while isinstance(item := await stream.outbox.get(), pb.Task):
                 await context.write(await attachments.add_to(item) if attachments else item)

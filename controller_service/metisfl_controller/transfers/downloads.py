@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -20,6 +21,14 @@ class RetiredError(Exception):
     """The download was interrupted. It can be resumed by another request."""
 
 
+@dataclass(frozen=True)
+class Attachment:
+    """`pieces` are appended to a serialised task. `payload`: size of the chunks' payloads on the wire."""
+
+    pieces: list[bytes]
+    payload: int
+
+
 class Download:
     """Encoded sections. Their messages are created once, immediately, and are kept if there is enough memory.
     `contents`, the encoded sections, are only kept if they are mapped files."""
@@ -32,6 +41,7 @@ class Download:
         self._header = frames.encode(pb.DownloadResponse(header=header))
         self._chunks = [chunks_of(number, content, packer) for number, content in enumerate(contents)]
         self._retired = False
+        self._attachment: Attachment | None = None
 
     @property
     def nbytes(self) -> int:
@@ -47,6 +57,14 @@ class Download:
         count = f"{len(sizes)} sections" if len(sizes) > 1 else "one section"
         nbytes = " and ".join(map(str, sizes))
         return f"offsets {list(offsets)[:5]} are not a border between chunks of {count} of {nbytes} bytes"
+
+    async def attachment(self) -> Attachment:
+        """The whole download for a task. It is created once. Raises RetiredError."""
+        if self._attachment is None:
+            payloads: list[int] = []
+            messages = [frames.encode(message) async for message in self.stream((), payloads.append)]
+            self._attachment = Attachment(frames.attachment(pb.Task.DOWNLOAD_FIELD_NUMBER, messages), sum(payloads))
+        return self._attachment
 
     def retire(self) -> None:
         """Interrupt the current downloads, because the memory is needed. They can be resumed."""

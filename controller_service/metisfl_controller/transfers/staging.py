@@ -183,6 +183,8 @@ class StagingPool:
         return asyncio.get_running_loop().time()
 
     def _decide(self) -> None:
+        if not self._admission.waiting:
+            return
         while decisions := self._admission.decide(self._now):
             self._carry_out(decisions)
         if self._timer is None and self._admission.waiting:

@@ -8,7 +8,7 @@ is missing.
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, fields
+from dataclasses import dataclass, fields
 from typing import Any, Self
 
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -33,7 +33,7 @@ class TrainingSettings:
 
     def arguments(self, **replaced: object) -> dict[str, Any]:
         """Keyword arguments for one of these types, except for the values that are `replaced`."""
-        return asdict(self) | replaced
+        return vars(self) | replaced
 
     def message(self) -> pb.Training:
         return pb.Training(**self.arguments(epochs=0 if self.steps else self.epochs))
