@@ -7,6 +7,8 @@ ADAPTERS := $(VENV)/.adapters
 TENSORFLOW := $(VENV)/.tensorflow
 # Flower needs older versions of some libraries than constraints.txt has.
 FLOWER := $(VENV)/flower
+# MLflow's server and TensorBoard, for tests only.
+TRACKING := $(VENV)/tracking
 PYTEST := $(BIN)/python -m pytest
 # Tests often wait for processes, so three run at a time. Cluster tests share one operator and run one at a time.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
@@ -22,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver test test-full lint format unit adapters frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver test test-full lint format unit adapters tracking frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -51,6 +53,11 @@ $(TENSORFLOW): $(ADAPTERS)
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[jax,keras,transformers]'
 	@touch $(TENSORFLOW)
 
+$(TRACKING)/.ready: $(READY)
+	$(PYTHON) -m venv $(TRACKING)
+	$(TRACKING)/bin/python -m pip install --quiet mlflow==3.18.2 tensorboard==2.22.0
+	@touch $@
+
 run: $(READY) ## Train the digits federation on this machine
 	$(BIN)/metisfl run examples/digits/federation.yaml
 
@@ -61,13 +68,16 @@ apiserver: $(READY)
 test: $(READY) lint apiserver ## Lint, types, unit, chart and operator tests, and a few real runs (ten minutes)
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(QUICK)
 
-test-full: test processes browser frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+test-full: test processes browser tracking frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 processes: $(READY) ## The integration and fault tests that `make test` leaves out
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults tests/tracking
 
 slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
-	$(PYTEST) -m slow --ignore tests/frameworks --ignore tests/conformance tests
+	$(PYTEST) -m slow --ignore tests/tracking --ignore tests/frameworks --ignore tests/conformance tests
+
+tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
+	$(PYTEST) -m slow tests/tracking
 
 oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20
 	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)

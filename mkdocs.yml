@@ -43,6 +43,7 @@ nav:
       - Security: security.md
       - Privacy: privacy.md
       - Model delivery: output.md
+      - Tracking: tracking.md
       - Metrics: metrics.md
       - Alerts: alerts.md
   - Reference:

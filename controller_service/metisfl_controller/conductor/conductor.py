@@ -17,6 +17,7 @@ from metisfl.pooled_metrics import sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.termination import MetricSource
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.engine import Engine
@@ -52,6 +53,7 @@ from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdates
 from metisfl_controller.state.records import Outcome
 from metisfl_controller.state.registry import Learner, Registry
+from metisfl_controller.tracking.trackers import Trackers
 from metisfl_controller.transfers.downloads import Download, frozen_download
 from metisfl_controller.transfers.frozen import FrozenUploads
 from metisfl_controller.transfers.given_model import GivenModelError
@@ -150,9 +152,10 @@ class Conductor:
         self.delivery = Delivery(
             lambda: self.configuration.federation, uid, self.committed, open_destination, metrics, log
         )
+        self._trackers = Trackers(uid, committed, self._settled_below)
         self.delivering = False
-        """The run has ended, but it only becomes Complete after its model has been copied to spec.output, or if that
-        takes too long."""
+        """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its
+        metrics to spec.tracking, or if that takes too long."""
         number = incarnation(committed.incarnation, clock())
         self.machine = Machine(plan or Plan.of(federation.spec, configuration.plan.room), uid, number, resumed, clock())
         self.requests = RoundRequests(
@@ -177,6 +180,11 @@ class Conductor:
         deterministic = self.federation.spec.aggregation.deterministic
         return order_of(rule, lambda: self.machine.participants, deterministic=deterministic)
 
+    def _settled_below(self) -> dict[MetricSource, int]:
+        """The newest version is evaluated again after a restart, and evaluators report one after the other."""
+        newest = self.machine.version or 0
+        return {MetricSource.LEARNERS: newest, MetricSource.EVALUATORS: min([newest, *self.machine.evaluators.versions])}
+
     # ---- life
 
     async def start(self) -> None:
@@ -198,6 +206,7 @@ class Conductor:
             if self._resumed.summation is not None:
                 await self.summation.resume(self._resumed.summation)
         self.delivery.start()
+        self._trackers.amend(self.configuration.federation)
 
     async def _compile_for(self, layout: Layout) -> None:
         """Prepare all kernels that rounds with this layout need."""
@@ -250,7 +259,7 @@ class Conductor:
 
     async def close(self) -> None:
         """Wait for pending commits, then release threads and files."""
-        await self.delivery.close()
+        await asyncio.gather(self.delivery.close(), self._trackers.close())
         if self._given_model is not None:
             self._given_model.cancel()
         self.validator.close()
@@ -271,6 +280,7 @@ class Conductor:
         self.registry.amend(spec, configuration.plan)
         self._handle(m.PlanChanged(Plan.of(spec, configuration.plan.room)))
         self.connections.end_removed()
+        self._trackers.amend(configuration.federation)
         self.delivery.notify()
 
     # ---- what users ask for
@@ -446,7 +456,7 @@ class Conductor:
         self.monitor.before_end()
         self.delivering = True
         await self.committed.record_outcome(outcome)
-        await self.delivery.finish()
+        await asyncio.gather(self.delivery.finish(), self._trackers.finish())
         self.delivering = False
         self._log.info("%s: %s", state, message, extra={"reason": command.reason})
         self.connections.send_all(stop_message(outcome))

@@ -13,7 +13,7 @@ from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total
 from metisfl_controller.rounds.values.training_report import TrainingReport
-from metisfl_controller.state.records import LearnerEvaluation, RoundRecord
+from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord
 
 
 class RoundHistory:
@@ -49,6 +49,15 @@ class RoundHistory:
             (stored, by.source, by.metric, -1 if by.goal is Goal.MAXIMISE else 1),
         ).fetchone()
         return BestVersion(version=row[0], metric=by.metric, source=by.source, value=row[1]) if row else None
+
+    def metric_rows(self, source: MetricSource, versions: range) -> list[MetricRow]:
+        """The metrics of these versions, oldest first."""
+        rows = self._database.execute(
+            "SELECT version, name, value, conclusive, created_at FROM evaluations JOIN versions USING (version) "
+            "WHERE source = ? AND version >= ? AND version < ? ORDER BY version, name",
+            (source, versions.start, versions.stop),
+        )
+        return [MetricRow(*row) for row in rows]
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner for at most `limit` evaluated versions from `since` on, oldest first."""

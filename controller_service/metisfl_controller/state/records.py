@@ -94,6 +94,17 @@ class LearnerEvaluation:
 
 
 @dataclass(frozen=True)
+class MetricRow:
+    """One metric of a version. `created_at`: when the version was committed."""
+
+    version: int
+    name: str
+    value: float
+    conclusive: bool
+    created_at: float
+
+
+@dataclass(frozen=True)
 class Outcome:
     """How the federation ended."""
 

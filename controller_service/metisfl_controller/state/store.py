@@ -44,6 +44,7 @@ from metisfl_controller.state.models import Allocate, read_model, remove_unfinis
 from metisfl_controller.state.records import (
     DiskFailedError,
     LearnerEvaluation,
+    MetricRow,
     Outcome,
     RoundRecord,
     Snapshot,
@@ -242,6 +243,9 @@ class Store:
     def best(self, *, stored: bool = True) -> BestVersion | None:
         """The best version of those whose file is kept, or of all."""
         return self._history.best(self.best_by, stored=stored) if self.best_by else None
+
+    def metric_rows(self, source: MetricSource, versions: range) -> list[MetricRow]:
+        return self._history.metric_rows(source, versions)
 
     def learner_evaluations(self, since: int, limit: int) -> list[LearnerEvaluation]:
         """Metrics of each learner, of at most `limit` evaluated versions from `since` on; oldest first."""

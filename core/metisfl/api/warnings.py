@@ -36,5 +36,7 @@ class WarningReason(StrEnum):
     """The file of spec.initialModel has tensors that the learners' model does not have."""
     TIED_TENSORS_SENT_TWICE = "TiedTensorsSentTwice"
     """Tied tensors are sent under each of their names, which changes what clipNorm, TopK or a robust rule computes."""
+    TRACKING_FAILED = "TrackingFailed"
+    """A tracker of spec.tracking lacks metrics. The controller keeps trying, and removes this warning if it succeeds."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""

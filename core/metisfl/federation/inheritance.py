@@ -97,6 +97,7 @@ FIELDS: Mapping[Decision, tuple[str, ...]] = {
         "protocol.synchronous.overSelect",
         "selection",
         "termination",
+        "tracking",
         "transport",
     ),
     Decision.REFUSED: (

@@ -27,6 +27,7 @@ from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import TerminationSpec
+from metisfl.spec.tracking import TrackingSpec
 from metisfl.spec.training import EvaluationSpec, TrainingSpec
 from metisfl.spec.transport import TransportSpec
 
@@ -68,6 +69,7 @@ class FederationSpec(SpecModel):
     security: SecuritySpec = SecuritySpec()
     privacy: PrivacySpec | None = None
     output: OutputSpec | None = None
+    tracking: TrackingSpec | None = None
     parent: ParentSpec | None = None
 
     suspend: bool = False

@@ -156,9 +156,10 @@ def _keys(secret: str, paths: Mapping[str, str]) -> Manifest:
 def _variables_from(federation: Federation) -> Manifest:
     """The last source of a variable takes precedence, and `env` over all of them."""
     sources = list(federation.spec.controller.env_from)
-    output = federation.spec.output
-    if output is not None and output.secret_ref is not None:
-        sources.append({"secretRef": {"name": output.secret_ref.name}})
+    tracking = federation.spec.tracking
+    for part in (federation.spec.output, tracking.mlflow if tracking else None):
+        if part is not None and part.secret_ref is not None:
+            sources.append({"secretRef": {"name": part.secret_ref.name}})
     return {"envFrom": sources} if sources else {}
 
 

@@ -61,6 +61,7 @@ def network_policies(owner: Owner, federation: Federation, settings: NetworkSett
             egress=[
                 dns,
                 *_output_egress(federation),
+                *_tracking_egress(federation),
                 *_initial_model_egress(federation.spec.initial_model),
                 *_parent_egress(federation.spec.parent),
                 *settings.controller_egress,
@@ -89,6 +90,11 @@ def _output_egress(federation: Federation) -> list[Manifest]:
         {"ports": [_tcp(443)]},
         *({"to": [{"ipBlock": {"cidr": cidr}}], "ports": [_tcp(port) for port in ports]} for cidr, ports in servers),
     ]
+
+
+def _tracking_egress(federation: Federation) -> list[Manifest]:
+    tracking = federation.spec.tracking
+    return [{"ports": [_tcp(_port_of(tracking.mlflow.url))]}] if tracking and tracking.mlflow else []
 
 
 def _initial_model_egress(initial: InitialModelSpec) -> list[Manifest]:

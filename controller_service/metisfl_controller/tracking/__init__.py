@@ -1,0 +1,1 @@
+"""Sends the committed history to experiment trackers in the background: spec.tracking."""

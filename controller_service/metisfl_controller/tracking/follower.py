@@ -1,0 +1,98 @@
+"""Keeps one tracker up to date with the history. Rounds do not wait for it, and failures are retried.
+
+The controller stores nothing about trackers. After a start or a failure, it asks the tracker which points it has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from metisfl.backoff import Backoff
+from metisfl.spec import FederationSpec
+from metisfl.spec.termination import MetricSource
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.tracking.points import PointReader
+from metisfl_controller.tracking.tracker import Tracker, TrackingError
+
+BACKOFF = Backoff(first=1.0, longest=30.0)
+PAUSE_SECONDS = 1.0
+"""Points of fast rounds are collected for this long, and sent together."""
+
+_FINAL_PAUSE_SECONDS = 2.0
+"""Between attempts while the end of the run waits for them."""
+
+SettledBelow = Callable[[], Mapping[MetricSource, int]]
+"""For each source, the first version whose metrics may still be replaced."""
+
+
+class Follower:
+    """Runs from its creation until `close`. `on_attempt` is called after each attempt, when `problem` is current."""
+
+    def __init__(
+        self,
+        tracker: Tracker,
+        spec: FederationSpec,
+        committed: CommittedState,
+        settled_below: SettledBelow,
+        on_attempt: Callable[[], None],
+    ) -> None:
+        self.spec = spec
+        self.problem = ""
+        """Why the last attempt failed; empty if it did not."""
+        self.done = asyncio.Event()
+        """The run has ended, and the tracker has all of it."""
+        self.hurry = asyncio.Event()
+        """Set it when something waits for `done`."""
+        self._tracker = tracker
+        self._committed = committed
+        self._settled_below = settled_below
+        self._on_attempt = on_attempt
+        self._opened_with: FederationSpec | None = None
+        self._known: set[tuple[str, int]] = set()
+        self._reader = PointReader()
+        self._task = asyncio.create_task(self._run(), name="tracking")
+
+    async def close(self) -> None:
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+        await self._tracker.close()
+
+    async def _run(self) -> None:
+        failures = 0
+        while not self.done.is_set():
+            try:
+                await self._catch_up()
+                self.problem, failures = "", 0
+            except Exception as error:  # noqa: BLE001 - whatever it is, training continues, and a warning reports it
+                self.problem = str(error) if isinstance(error, TrackingError) else f"{type(error).__name__}: {error}"
+                self._opened_with, failures = None, failures + 1
+            self._on_attempt()
+            await self._pause(BACKOFF.delay(failures - 1) if failures else PAUSE_SECONDS)
+
+    async def _pause(self, seconds: float) -> None:
+        if self.hurry.is_set():
+            await asyncio.sleep(_FINAL_PAUSE_SECONDS if self.problem else 0.05)
+            return
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.hurry.wait(), seconds)
+
+    async def _catch_up(self) -> None:
+        committed, spec = self._committed, self.spec
+        if self._opened_with != spec:
+            self._known, self._reader = await self._tracker.open(spec), PointReader()
+            self._opened_with = spec
+        outcome, settled_below = committed.outcome, self._settled_below()
+        if outcome is not None:
+            self._reader = PointReader()  # for metrics that never became conclusive
+            settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)
+        read = partial(self._reader.read, committed.store, settled_below, ended=outcome is not None)
+        while points := await committed.in_store(read):
+            if new := [point for point in points if (point.key, point.step) not in self._known]:
+                await self._tracker.write(new)
+                self._known.update((point.key, point.step) for point in new)
+        if outcome is not None:
+            await self._tracker.end(outcome, committed.best)
+            self.done.set()

@@ -1,0 +1,164 @@
+"""A run on an MLflow server as a `Tracker`, through the REST API. MLflow's client would add 18 packages."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from http import HTTPStatus
+from typing import Any
+
+import httpx
+
+from metisfl.api import BestVersion, FederationState
+from metisfl.spec import FederationSpec
+from metisfl.spec.flat import flat_fields, shown_value
+from metisfl.spec.tracking import MlflowSpec
+from metisfl_controller.state.records import Outcome
+from metisfl_controller.tracking.tracker import Point, TrackingError
+from metisfl_controller.transfers.proxy_transport import ProxyTransport
+
+UID_TAG = "metisfl.uid"
+_REQUEST_SECONDS = 60.0
+_BATCH_SIZES = {"metrics": 1000, "params": 100, "tags": 100}
+"""Limits of the server."""
+_HISTORY_PAGE = 10_000
+_MAX_KEY, _MAX_VALUE = 200, 500
+
+_HINTS: Mapping[int, str] = {
+    HTTPStatus.UNAUTHORIZED: "set MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD",
+    HTTPStatus.FORBIDDEN: "check the credentials, and that the server's --allowed-hosts has the host of the URL",
+}
+
+
+class _NotFoundError(TrackingError):
+    """The server has no such object."""
+
+
+class Mlflow:
+    """`name` and `uid`: of the federation. `environment` has the credentials and the proxy variables."""
+
+    def __init__(self, spec: MlflowSpec, name: str, uid: str, environment: Mapping[str, str]) -> None:
+        self._url, self._experiment = spec.url.rstrip("/"), spec.experiment or name
+        self._name, self._uid = name, uid
+        self._run = ""
+        # Secrets that were created from files often end with a line break.
+        token, user, password = (
+            environment.get(f"MLFLOW_TRACKING_{part}", "").strip() for part in ("TOKEN", "USERNAME", "PASSWORD")
+        )
+        self._token = token
+        self._client = httpx.AsyncClient(
+            transport=ProxyTransport(environment),
+            auth=(user, password) if user and password else None,
+            timeout=_REQUEST_SECONDS,
+            trust_env=False,
+        )
+
+    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
+        run = await self._find_or_create_run(await self._experiment_id())
+        self._run, data = run["info"]["run_id"], run.get("data", {})
+        if run["info"].get("lifecycle_stage") == "deleted":
+            raise TrackingError(f"the run {self._run} at {self._url} was deleted: restore it, or remove spec.tracking")
+        await self._log_spec(spec, {each["key"]: each.get("value", "") for each in data.get("params", [])})
+        return {(each["key"], step) for each in data.get("metrics", []) async for step in self._steps(each["key"])}
+
+    async def write(self, points: Sequence[Point]) -> None:
+        # The server stores equal points once, so a request that was under way during a restart does no harm.
+        metrics = [{"key": p.key, "value": p.value, "step": p.step, "timestamp": int(1000 * p.time)} for p in points]
+        await self._log("metrics", metrics)
+
+    async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
+        tags = {
+            "metisfl.reason": outcome.reason,
+            "metisfl.publishedVersion": outcome.published_version,
+            "metisfl.bestVersion": best and best.version,
+        }
+        await self._log("tags", _pairs({key: str(value) for key, value in tags.items() if value is not None}))
+        status = "FINISHED" if outcome.state == FederationState.COMPLETE else "FAILED"
+        await self._post("runs/update", run_id=self._run, status=status, end_time=int(1000 * outcome.completed_at))
+
+    async def close(self) -> None:
+        await self._client.aclose()
+
+    async def _experiment_id(self) -> str:
+        try:
+            found = (await self._get("experiments/get-by-name", experiment_name=self._experiment))["experiment"]
+        except _NotFoundError:
+            found = await self._post("experiments/create", name=self._experiment)
+        if found.get("lifecycle_stage") == "deleted":
+            raise TrackingError(f"the experiment '{self._experiment}' was deleted: restore it, or choose another one")
+        return str(found["experiment_id"])
+
+    async def _find_or_create_run(self, experiment: str) -> Any:
+        """The server creates a run for every request, also if its answer is lost."""
+        found = await self._post(
+            "runs/search",
+            experiment_ids=[experiment],
+            filter=f"tags.`{UID_TAG}` = '{self._uid}'",
+            run_view_type="ALL",
+            order_by=["attributes.start_time ASC"],
+            max_results=1,
+        )
+        if found.get("runs"):
+            return found["runs"][0]
+        run = {"run_name": self._name, "start_time": int(1000 * time.time()), "tags": _pairs({UID_TAG: self._uid})}
+        return (await self._post("runs/create", experiment_id=experiment, **run))["run"]
+
+    async def _log_spec(self, spec: FederationSpec, logged: Mapping[str, str]) -> None:
+        """Parameters cannot be changed, so later values become tags."""
+        fields = {_key(path): shown_value(path, value)[:_MAX_VALUE] for path, value in flat_fields(spec).items()}
+        await self._log("params", _pairs({key: value for key, value in fields.items() if key not in logged}))
+        changed = {f"metisfl.changed.{key}": value for key, value in fields.items() if logged.get(key, value) != value}
+        await self._log("tags", _pairs(changed))
+
+    async def _steps(self, key: str) -> AsyncIterator[int]:
+        query: dict[str, Any] = {"run_id": self._run, "metric_key": key, "max_results": _HISTORY_PAGE}
+        while True:
+            page = await self._get("metrics/get-history", **query)
+            for metric in page.get("metrics", []):
+                yield int(metric.get("step", 0))
+            if not page.get("next_page_token"):
+                return
+            query["page_token"] = page["next_page_token"]
+
+    async def _log(self, kind: str, entries: Sequence[Mapping[str, Any]]) -> None:
+        size = _BATCH_SIZES[kind]
+        for start in range(0, len(entries), size):
+            await self._post("runs/log-batch", run_id=self._run, **{kind: entries[start : start + size]})
+
+    async def _get(self, path: str, **query: Any) -> Any:
+        return await self._request("GET", path, params=query)
+
+    async def _post(self, path: str, **body: Any) -> Any:
+        return await self._request("POST", path, json=body)
+
+    async def _request(self, method: str, path: str, **content: Any) -> Any:
+        if not (self._token.isascii() and self._token.isprintable()):
+            raise TrackingError("MLFLOW_TRACKING_TOKEN must be one line of ASCII characters")
+        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        try:
+            response = await self._client.request(method, f"{self._url}/api/2.0/mlflow/{path}", headers=headers, **content)
+        except (httpx.HTTPError, httpx.InvalidURL) as error:
+            raise TrackingError(f"{self._url} cannot be reached: {str(error) or type(error).__name__}") from error
+        return self._document(response)
+
+    def _document(self, response: httpx.Response) -> Any:
+        try:
+            document = response.json()
+        except ValueError:
+            document = None
+        if response.is_success and isinstance(document, dict):
+            return document
+        error = document if isinstance(document, dict) else {}
+        why = _HINTS.get(response.status_code) or error.get("message") or "check that this is the URL of an MLflow server"
+        kind = _NotFoundError if error.get("error_code") == "RESOURCE_DOES_NOT_EXIST" else TrackingError
+        raise kind(f"{self._url} answered {response.status_code} {response.reason_phrase}: {why}")
+
+
+def _key(path: str) -> str:
+    """The server only accepts names that could be file names."""
+    return re.sub(r"[^\w.-]|\.(?=\.)", "_", path)[:_MAX_KEY]
+
+
+def _pairs(values: Mapping[str, str]) -> list[dict[str, str]]:
+    return [{"key": key, "value": value} for key, value in values.items()]

@@ -1,0 +1,50 @@
+"""Reads the history as points for trackers, each when it cannot change any more."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from metisfl.spec.termination import MetricSource
+from metisfl_controller.state.records import RoundRecord
+from metisfl_controller.state.store import Store
+from metisfl_controller.tracking.tracker import Point
+
+_ROUNDS_AT_ONCE = 100
+"""Commits wait while the history is read."""
+
+_PREFIXES = {MetricSource.LEARNERS: "", MetricSource.EVALUATORS: "evaluators/"}
+
+
+@dataclass
+class PointReader:
+    """Continues where its last call ended. The steps of each key ascend, because TensorBoard treats a lower step as a
+    restart, and hides the points after it."""
+
+    _round: int = 0
+    _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
+
+    def read(self, store: Store, settled_below: Mapping[MetricSource, int], *, ended: bool) -> list[Point]:
+        """The next points; empty if there are none now. `settled_below`: for each source, the first version whose
+        metrics may still be replaced."""
+        records = store.rounds(self._round, _ROUNDS_AT_ONCE)
+        self._round = records[-1].number if records else self._round
+        points = [point for record in records for point in _round_points(record)]
+        for source, prefix in _PREFIXES.items():
+            for row in store.metric_rows(source, range(self._next_version[source], settled_below[source])):
+                # After a restart, an evaluator can still add to the metrics of an old version.
+                if row.conclusive or ended or source is MetricSource.LEARNERS:
+                    points.append(Point(prefix + row.name, row.version, row.value, row.created_at))
+                    self._next_version[source] = row.version + 1
+        return points
+
+
+def _round_points(record: RoundRecord) -> Iterator[Point]:
+    values = {
+        **{f"training/{name}": mean.value for name, mean in record.training_means.items()},
+        "round/seconds": record.ended_at - record.started_at,
+        "round/contributors": len(record.contributed),
+        "round/bytes_sent": record.bytes_sent,
+        "round/bytes_received": record.bytes_received,
+    }
+    return (Point(key, record.version, value, record.ended_at) for key, value in values.items())

@@ -1,0 +1,106 @@
+"""An event file of TensorBoard as a `Tracker`.
+
+The libraries that write such files import PyTorch or TensorFlow if these are installed, and cannot continue a file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache
+from pathlib import Path
+from typing import TypeVar
+
+from metisfl.api import BestVersion
+from metisfl.proto.v1.tensorboard_pb2 import Event, Scalar, Summary
+from metisfl.spec import FederationSpec
+from metisfl_controller.state.records import Outcome
+from metisfl_controller.tracking.tracker import Point, TrackingError
+
+T = TypeVar("T")
+
+EVENT_FILE = "events.out.tfevents.metisfl"
+_HEADER_BYTES, _CHECKSUM_BYTES = 12, 4
+
+
+class TensorBoard:
+    """Only appends to the file, so that a running TensorBoard can follow it through restarts of the controller."""
+
+    def __init__(self, folder: Path) -> None:
+        self._file = folder / EVENT_FILE
+
+    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
+        return await self._in_thread(self._open)
+
+    async def write(self, points: Sequence[Point]) -> None:
+        await self._in_thread(lambda: self._append([_event(point) for point in points]))
+
+    async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
+        """TensorBoard has no state of a run."""
+
+    async def close(self) -> None:
+        """The file is only open during a call."""
+
+    def _open(self) -> set[tuple[str, int]]:
+        self._file.parent.mkdir(parents=True, exist_ok=True)
+        self._file.touch()
+        records = list(_complete_records(self._file.read_bytes()))
+        # A controller that was killed may have written a part of a record.
+        os.truncate(self._file, sum(_HEADER_BYTES + len(record) + _CHECKSUM_BYTES for record in records))
+        if not records:
+            self._append([Event(file_version="brain.Event:2")])
+        return {(each.tag, event.step) for event in map(Event.FromString, records) for each in event.summary.value}
+
+    def _append(self, events: Sequence[Event]) -> None:
+        # Not mode "ab", which would create a file without the earlier points if it has been deleted.
+        with self._file.open("r+b") as file:
+            file.seek(0, os.SEEK_END)
+            file.write(b"".join(_record(event.SerializeToString()) for event in events))
+
+    async def _in_thread(self, call: Callable[[], T]) -> T:
+        try:
+            return await asyncio.to_thread(call)
+        except OSError as error:
+            raise TrackingError(f"{self._file} cannot be written: {error.strerror or error}") from error
+
+
+def _event(point: Point) -> Event:
+    summary = Summary(value=[Scalar(tag=point.key, simple_value=point.value)])
+    return Event(wall_time=point.time, step=point.step, summary=summary)
+
+
+def _record(data: bytes) -> bytes:
+    """The TFRecord format: length and data, each followed by its checksum."""
+    length = struct.pack("<Q", len(data))
+    return length + _checksum(length) + data + _checksum(data)
+
+
+def _complete_records(content: bytes) -> Iterator[bytes]:
+    """The data of each record, up to the first one that is cut short or damaged."""
+    start = 0
+    while start + _HEADER_BYTES <= len(content):
+        (length,) = struct.unpack_from("<Q", content, start)
+        data = content[start + _HEADER_BYTES : start + _HEADER_BYTES + length]
+        if len(data) < length or not content.startswith(record := _record(data), start):
+            return
+        start += len(record)
+        yield data
+
+
+def _checksum(data: bytes) -> bytes:
+    """CRC-32C, rotated and offset as TFRecord requires."""
+    crc, table = 0xFFFFFFFF, _crc_table()
+    for byte in data:
+        crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
+    crc ^= 0xFFFFFFFF
+    return struct.pack("<I", (((crc >> 15) | (crc << 17)) + 0xA282EAD8) & 0xFFFFFFFF)
+
+
+@cache
+def _crc_table() -> list[int]:
+    table = list(range(256))
+    for _ in range(8):
+        table = [(value >> 1) ^ (0x82F63B78 * (value & 1)) for value in table]
+    return table

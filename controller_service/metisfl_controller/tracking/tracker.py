@@ -1,0 +1,41 @@
+"""The interface of experiment trackers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from metisfl.api import BestVersion
+from metisfl.spec import FederationSpec
+from metisfl_controller.state.records import Outcome
+
+
+class TrackingError(Exception):
+    """A tracker cannot be used. The message is one line without secrets."""
+
+
+@dataclass(frozen=True)
+class Point:
+    """`step`: the model version. `time`: when that was committed, in seconds since the epoch."""
+
+    key: str
+    step: int
+    value: float
+    time: float
+
+
+class Tracker(Protocol):
+    """One federation's run in a tracker. All methods raise TrackingError, after which `open` is called again."""
+
+    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
+        """Find or create the run. Returns key and step of the points that it has."""
+        ...
+
+    async def write(self, points: Sequence[Point]) -> None: ...
+
+    async def end(self, outcome: Outcome, best: BestVersion | None) -> None:
+        """All points have been written. May be called again after a restart."""
+        ...
+
+    async def close(self) -> None: ...

@@ -1,0 +1,79 @@
+"""The trackers that a federation's spec names, and the warning about them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+
+from metisfl.api.warnings import WarningReason
+from metisfl.spec import Federation
+from metisfl.spec.tracking import MlflowSpec, TensorBoardSpec
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.tracking.follower import Follower, SettledBelow
+from metisfl_controller.tracking.tensorboard import TensorBoard
+from metisfl_controller.tracking.tracker import Tracker
+
+FINAL_SECONDS = 30.0
+"""How long the end of a run waits for trackers. After that, they are retried as long as the controller runs."""
+
+_CLOSE_SECONDS = 3.0
+
+
+class Trackers:
+    """Call `amend` at the start, and whenever the spec changes."""
+
+    def __init__(self, uid: str, committed: CommittedState, settled_below: SettledBelow) -> None:
+        self._uid = uid
+        self._committed = committed
+        self._settled_below = settled_below
+        self._followers: dict[MlflowSpec | TensorBoardSpec, Follower] = {}
+        self._closing: list[asyncio.Task[None]] = []
+
+    def amend(self, federation: Federation) -> None:
+        """A tracker that is added gets the whole history."""
+        spec, tracking = federation.spec, federation.spec.tracking
+        wanted = [each for each in (tracking.mlflow, tracking.tensor_board) if each] if tracking else []
+        for removed in self._followers.keys() - wanted:
+            self._closing.append(asyncio.create_task(self._followers.pop(removed).close()))
+        for each in wanted:
+            if each not in self._followers:
+                tracker = self._tracker(each, federation.metadata.name)
+                self._followers[each] = Follower(tracker, spec, self._committed, self._settled_below, self._report)
+            self._followers[each].spec = spec
+        self._report()
+
+    async def finish(self, seconds: float | None = None) -> None:
+        """The run has ended: wait until the trackers have all of it, by default for at most FINAL_SECONDS."""
+        followers = list(self._followers.values())
+        for follower in followers:
+            follower.hurry.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(FINAL_SECONDS if seconds is None else seconds):
+                for follower in followers:
+                    await follower.done.wait()
+        for follower in followers:
+            if not follower.done.is_set():
+                follower.problem = follower.problem or "a tracker is too slow, and lacks the last metrics"
+        self._report()
+
+    async def close(self) -> None:
+        if self._committed.outcome is not None and not any(each.problem for each in self._followers.values()):
+            # A controller that was restarted after the end may be stopped at once.
+            await self.finish(_CLOSE_SECONDS)
+        await asyncio.gather(*self._closing, *(follower.close() for follower in self._followers.values()))
+
+    def _tracker(self, spec: MlflowSpec | TensorBoardSpec, name: str) -> Tracker:
+        if isinstance(spec, TensorBoardSpec):
+            directory = self._committed.store.directory / os.path.expanduser(spec.directory)  # noqa: PTH111 - never raises
+            return TensorBoard(directory / f"{name}-{self._uid[:8]}")
+        # Imported here, because httpx takes long to import.
+        from metisfl_controller.tracking.mlflow import Mlflow
+
+        return Mlflow(spec, name, self._uid, os.environ)
+
+    def _report(self) -> None:
+        if problems := [follower.problem for follower in self._followers.values() if follower.problem]:
+            self._committed.warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
+        else:
+            self._committed.warnings.withdraw(WarningReason.TRACKING_FAILED, "")

@@ -1,0 +1,42 @@
+"""`spec.tracking`: experiment trackers that get the federation's metrics."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import StringConstraints
+
+from metisfl.spec.fields import SpecModel
+from metisfl.spec.output import SecretRef
+
+# Without an @, because everyone who can read the object would see the credentials.
+_Url = Annotated[str, StringConstraints(pattern=r"^https?://[^\s/?#@]+(/[^\s?#@]*)?$", max_length=1024)]
+
+
+class MlflowSpec(SpecModel):
+    """An MLflow tracking server. The federation becomes one run."""
+
+    url: _Url
+    """Address of the server, such as http://mlflow.mlops:5000."""
+
+    experiment: Annotated[str, StringConstraints(min_length=1, max_length=256)] | None = None
+    """Name of the experiment, which is created if it does not exist. By default, the name of the federation."""
+
+    secret_ref: SecretRef | None = None
+    """Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD."""
+
+
+class TensorBoardSpec(SpecModel):
+    """An event file for TensorBoard."""
+
+    directory: Annotated[str, StringConstraints(min_length=1, max_length=1024)]
+    """The file is written to a folder in this directory that is named after the federation. A relative path begins on
+    the controller's own volume, or in the output folder of `metisfl run`. In a cluster, an absolute path must be in
+    controller.volumeMounts."""
+
+
+class TrackingSpec(SpecModel):
+    """Send metrics to experiment trackers. Rounds do not wait for them."""
+
+    mlflow: MlflowSpec | None = None
+    tensor_board: TensorBoardSpec | None = None

@@ -1,0 +1,55 @@
+"""The part of MLflow's REST API that the controller uses. test_real_trackers.py runs against the real server."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import httpx
+
+
+class FakeMlflow(httpx.AsyncBaseTransport):
+    """Unlike the real server, it keeps equal points twice, so that tests notice points that are sent again."""
+
+    def __init__(self) -> None:
+        self.experiments, self.runs, self.authorization = [], [], None
+        self.refusal: httpx.Response | None = None
+        self.lose_answers_to: set[str] = set()
+        """The next request with such a path has its effect, and then fails."""
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        self.authorization = request.headers.get("Authorization")
+        path = request.url.path.removeprefix("/api/2.0/mlflow/")
+        response = self.refusal or self._answer(path, json.loads(request.content or "null") or request.url.params)
+        if path in self.lose_answers_to:
+            self.lose_answers_to.remove(path)
+            raise httpx.ReadError("connection reset")
+        return response
+
+    def _answer(self, path, asked) -> httpx.Response:
+        run, found = self.runs[int(asked["run_id"])] if "run_id" in asked else None, {}
+        match path:
+            case "experiments/get-by-name" if asked["experiment_name"] not in self.experiments:
+                return httpx.Response(404, json={"error_code": "RESOURCE_DOES_NOT_EXIST", "message": "no such name"})
+            case "experiments/get-by-name":
+                found = {"experiment": {"experiment_id": "1"}}
+            case "experiments/create":
+                self.experiments.append(asked["name"])
+                found = {"experiment_id": "1"}
+            case "runs/create":
+                data = {"tags": asked["tags"], "params": [], "metrics": []}
+                self.runs.append({"info": {"run_id": str(len(self.runs)), "status": "RUNNING"}, "data": data})
+                found = {"run": self.runs[-1]}
+            case "runs/search":
+                found = {"runs": [each for each in self.runs if each["data"]["tags"][0]["value"] in asked["filter"]]}
+            case "runs/update":
+                run["info"]["status"] = asked["status"]
+            case "metrics/get-history":
+                found = {"metrics": [each for each in run["data"]["metrics"] if each["key"] == asked["metric_key"]]}
+            case "runs/log-batch":
+                for kind, limit in {"metrics": 1000, "params": 100, "tags": 100}.items():
+                    entries = asked.get(kind, [])
+                    if len(entries) > limit or not all(re.fullmatch(r"[\w./ -]+", each["key"]) for each in entries):
+                        return httpx.Response(400, json={"message": "invalid batch"})
+                    run["data"][kind] += entries
+        return httpx.Response(200, json=found)

@@ -1,0 +1,98 @@
+"""A controller in this process sends its history to a fake MLflow server and to an event file."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+
+import httpx
+import pytest
+
+from metisfl.backoff import Backoff
+from metisfl.proto.v1.tensorboard_pb2 import Event
+from metisfl_controller.tracking import follower, mlflow, tensorboard, trackers
+from tests.integration.controller.test_warnings import get
+from tests.integration.in_process import controller, federation, learn
+from tests.integration.test_groups_in_process import Stepper, stepper
+from tests.tracking.fake_mlflow import FakeMlflow
+from tests.waiting import until
+
+TRACKING = {"mlflow": {"url": "http://127.0.0.1"}, "tensorBoard": {"directory": "board"}}
+
+
+@pytest.fixture
+def server(monkeypatch):
+    fake = FakeMlflow()
+    monkeypatch.setattr(mlflow, "ProxyTransport", lambda _: fake)
+    monkeypatch.setattr(follower, "BACKOFF", Backoff(first=0.01, longest=0.02))
+    monkeypatch.setattr(follower, "PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(follower, "_FINAL_PAUSE_SECONDS", 0.01)
+    return fake
+
+
+def in_mlflow(server, key):
+    return [(each["step"], each["value"]) for run in server.runs for each in run["data"]["metrics"] if each["key"] == key]
+
+
+def event_file(folder):
+    (file,) = folder.glob(f"state/board/test-*/{tensorboard.EVENT_FILE}")
+    return file
+
+
+def in_file(folder, key):
+    events = map(Event.FromString, tensorboard._complete_records(event_file(folder).read_bytes()))
+    return [(event.step, each.simple_value) for event in events for each in event.summary.value if each.tag == key]
+
+
+async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_restart(tmp_path, server, monkeypatch):
+    monkeypatch.setenv("MLFLOW_TRACKING_TOKEN", "opensesame\n")
+    server.lose_answers_to = {"experiments/create", "runs/create", "runs/log-batch"}
+    document = federation(1, 4, tracking=TRACKING, controller={"env": [{"name": "KEY", "value": "hunter2"}]})
+    released = threading.Event()
+    waiting = stepper(before_training=lambda _, task: task.round == 3 and released.wait(60))
+    async with controller(tmp_path, document) as addresses:
+        session = asyncio.create_task(learn(addresses["grpc"], 0, waiting, tmp_path))
+        await until(lambda: len(in_mlflow(server, "w")) == 2 and len(in_file(tmp_path, "w")) == 2)
+        session.cancel()
+        await asyncio.gather(session, return_exceptions=True)
+        released.set()
+    event_file(tmp_path).write_bytes(event_file(tmp_path).read_bytes()[:-7])
+    document["spec"]["termination"]["maxRounds"] = 5
+    async with controller(tmp_path, document) as addresses:
+        await learn(addresses["grpc"], 0, Stepper, tmp_path)
+        assert (await get(addresses, "/v1/federation")).json()["warnings"] == []
+    assert in_mlflow(server, "w") == in_file(tmp_path, "w") == [(n, n) for n in range(6)]
+    assert in_mlflow(server, "training/auc") == in_file(tmp_path, "training/auc") == [(n, 0.5) for n in range(1, 6)]
+    (run,) = server.runs
+    assert (run["info"]["status"], server.experiments, server.authorization) == ("FINISHED", ["test"], "Bearer opensesame")
+    assert {"key": "termination.maxRounds", "value": "4"} in run["data"]["params"]
+    assert {"key": "metisfl.changed.termination.maxRounds", "value": "5"} in run["data"]["tags"]
+    assert "hunter2" not in str(run)
+
+
+async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_path, server, monkeypatch):
+    monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
+    server.refusal = httpx.Response(403, text="Invalid Host header")
+    (tmp_path / "state").mkdir()
+    (tmp_path / "state" / "board").touch()
+    async with controller(tmp_path, federation(1, 2, tracking=TRACKING)) as addresses:
+        await learn(addresses["grpc"], 0, Stepper, tmp_path)
+        found = (await get(addresses, "/v1/federation")).json()
+        (warning,) = found["warnings"]
+        assert (found["state"], warning["reason"]) == ("Complete", "TrackingFailed")
+        assert "--allowed-hosts" in warning["message"]
+        assert "cannot be written: Not a directory" in warning["message"]
+        server.refusal = None
+        (tmp_path / "state" / "board").unlink()
+        await until(lambda: get(addresses, "/v1/federation"), accept=lambda found: not found.json()["warnings"])
+    assert in_mlflow(server, "w") == in_file(tmp_path, "w") == [(0, 0), (1, 1), (2, 2)]
+
+
+async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, server, monkeypatch):
+    monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
+    monkeypatch.setattr(server, "handle_async_request", lambda _: asyncio.Event().wait())
+    async with controller(tmp_path, federation(1, 3, tracking=TRACKING)) as addresses:
+        await learn(addresses["grpc"], 0, Stepper, tmp_path)
+        found = (await get(addresses, "/v1/federation")).json()
+    assert (found["state"], found["committedRounds"]) == ("Complete", 3)
+    assert "too slow" in found["warnings"][0]["message"]
