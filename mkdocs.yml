@@ -24,6 +24,7 @@ nav:
       - Local training: training.md
       - PyTorch Lightning: lightning.md
       - Fine-tuning: fine-tuning.md
+      - Exporting models: export.md
       - Python and notebooks: python.md
       - Protocols: protocols.md
       - Topologies: topologies.md

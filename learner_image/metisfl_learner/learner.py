@@ -388,5 +388,10 @@ class Learner(ABC):
         """`evaluate` for a task that only evaluates. Override it to use the task's deadline or cancellation."""
         return self.evaluate(weights)
 
+    def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
+        """Write a trained model to the empty `folder` in the format of its framework, for `metisfl model export`.
+        Optional. The federation's frozen tensors have been loaded before. `merge`: merge adapters into their base."""
+        raise NotImplementedError(f"{type(self).__name__} does not define export_model(weights, folder, *, merge)")
+
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
         """Called once the federation has ended, before the process ends. `reason` begins with Complete or Failed."""

@@ -27,7 +27,11 @@ OFFLINE = {
 EXPERIMENT = "<b>it's ours</b>"
 ROUNDS = 9
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.skipif(not TOOLS.exists(), reason="run make tracking")]
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(not TOOLS.exists(), reason="run make tracking"),
+]
 
 LEARNER = """
 import time
@@ -76,7 +80,16 @@ def started(command, folder, log, **variables):
 
 @contextmanager
 def mlflow_server(folder, port):
-    options = ["--host", "127.0.0.1", "--port", str(port), "--workers", "1", "--backend-store-uri", "sqlite:///mlflow.db"]
+    options = [
+        "--host",
+        "127.0.0.1",
+        "--port",
+        str(port),
+        "--workers",
+        "1",
+        "--backend-store-uri",
+        "sqlite:///mlflow.db",
+    ]
     with (
         started([TOOLS / "mlflow", "server", *options], folder, "mlflow.log", **OFFLINE),
         httpx.Client(base_url=f"http://127.0.0.1:{port}/api/2.0/mlflow/", trust_env=False, timeout=60) as client,
@@ -92,12 +105,19 @@ def mlflow_server(folder, port):
 
 def runs(client):
     found = client.get("experiments/get-by-name", params={"experiment_name": EXPERIMENT}).json().get("experiment")
-    return client.post("runs/search", json={"experiment_ids": [found["experiment_id"]]}).json().get("runs") if found else []
+    return (
+        client.post("runs/search", json={"experiment_ids": [found["experiment_id"]]}).json().get("runs")
+        if found
+        else []
+    )
 
 
 def history(client, key):
     query = {"metric_key": key, "max_results": 100}
-    pages = [client.get("metrics/get-history", params={**query, "run_id": run["info"]["run_id"]}) for run in runs(client) or []]
+    pages = [
+        client.get("metrics/get-history", params={**query, "run_id": run["info"]["run_id"]})
+        for run in runs(client) or []
+    ]
     return sorted([each.get("step", 0), each["value"]] for page in pages for each in page.json().get("metrics", []))
 
 

@@ -31,7 +31,9 @@ def server(monkeypatch):
 
 
 def in_mlflow(server, key):
-    return [(each["step"], each["value"]) for run in server.runs for each in run["data"]["metrics"] if each["key"] == key]
+    return [
+        (each["step"], each["value"]) for run in server.runs for each in run["data"]["metrics"] if each["key"] == key
+    ]
 
 
 def event_file(folder):
@@ -64,7 +66,11 @@ async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_re
     assert in_mlflow(server, "w") == in_file(tmp_path, "w") == [(n, n) for n in range(6)]
     assert in_mlflow(server, "training/auc") == in_file(tmp_path, "training/auc") == [(n, 0.5) for n in range(1, 6)]
     (run,) = server.runs
-    assert (run["info"]["status"], server.experiments, server.authorization) == ("FINISHED", ["test"], "Bearer opensesame")
+    assert (run["info"]["status"], server.experiments, server.authorization) == (
+        "FINISHED",
+        ["test"],
+        "Bearer opensesame",
+    )
     assert {"key": "termination.maxRounds", "value": "4"} in run["data"]["params"]
     assert {"key": "metisfl.changed.termination.maxRounds", "value": "5"} in run["data"]["tags"]
     assert "hunter2" not in str(run)

@@ -86,7 +86,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: &id004
+                    required: &id005
                     - name
                     type: object
                     description: Python code to mount in addition to the code in the image.
@@ -1396,7 +1396,7 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required: *id004
+                    required: *id005
                     type: object
                     description: Python code for aggregation.custom and selection.custom, in addition to the code in the image.
                       It runs with the controller's rights, and can read its keys.
@@ -1733,13 +1733,59 @@ spec:
                         minLength: 1
                         pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                         type: string
-                    required:
+                    required: &id006
                     - name
                     type: object
                     description: Secret with the credentials. Without it, the controller uses the credentials that its pod
                       gets by other means.
                 required:
                 - url
+                type: object
+              tracking:
+                description: Send metrics to experiment trackers. Rounds do not wait for them.
+                properties:
+                  mlflow:
+                    description: An MLflow tracking server. The federation becomes one run.
+                    properties:
+                      url:
+                        description: Address of the server, such as http://mlflow.mlops:5000.
+                        maxLength: 1024
+                        pattern: ^https?://[^\s/?#@]+(/[^\s?#@]*)?$
+                        type: string
+                      experiment:
+                        maxLength: 256
+                        minLength: 1
+                        type: string
+                        description: Name of the experiment, which is created if it does not exist. By default, the name of
+                          the federation.
+                      secretRef:
+                        properties:
+                          name:
+                            description: Name of a Secret in the same namespace. Its keys become environment variables of
+                              the controller, such as AWS_ACCESS_KEY_ID.
+                            maxLength: 63
+                            minLength: 1
+                            pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required: *id006
+                        type: object
+                        description: Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
+                    required:
+                    - url
+                    type: object
+                  tensorBoard:
+                    description: An event file for TensorBoard.
+                    properties:
+                      directory:
+                        description: The file is written to a folder in this directory that is named after the federation.
+                          A relative path begins on the controller's own volume, or in the output folder of `metisfl run`.
+                          In a cluster, an absolute path must be in controller.volumeMounts.
+                        maxLength: 1024
+                        minLength: 1
+                        type: string
+                    required:
+                    - directory
+                    type: object
                 type: object
               parent:
                 description: 'The federation that this one is a group of. Its controller makes a round when the parent sends
@@ -1945,7 +1991,7 @@ spec:
                           description: Mean over the learners' held-out examples, as a decimal string.
                           maxLength: 32
                           type: string
-                      required: &id005
+                      required: &id007
                       - name
                       - value
                       type: object
@@ -1973,7 +2019,7 @@ spec:
                       description: Mean over the learners' held-out examples, as a decimal string.
                       maxLength: 32
                       type: string
-                  required: *id005
+                  required: *id007
                   type: object
                 maxItems: 64
                 type: array

@@ -183,7 +183,10 @@ class Conductor:
     def _settled_below(self) -> dict[MetricSource, int]:
         """The newest version is evaluated again after a restart, and evaluators report one after the other."""
         newest = self.machine.version or 0
-        return {MetricSource.LEARNERS: newest, MetricSource.EVALUATORS: min([newest, *self.machine.evaluators.versions])}
+        return {
+            MetricSource.LEARNERS: newest,
+            MetricSource.EVALUATORS: min([newest, *self.machine.evaluators.versions]),
+        }
 
     # ---- life
 

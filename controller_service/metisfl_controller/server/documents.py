@@ -105,7 +105,11 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
             f"the published model is being copied to {output.url}",
         )
     if outcome is not None and conductor.delivering and conductor.configuration.federation.spec.tracking is not None:
-        return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, "the last metrics are being sent to spec.tracking"
+        return (
+            FederationState.DELIVERING,
+            RunReason.DELIVERING_MODEL,
+            "the last metrics are being sent to spec.tracking",
+        )
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
     if machine.why_idle:

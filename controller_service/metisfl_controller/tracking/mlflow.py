@@ -137,7 +137,9 @@ class Mlflow:
             raise TrackingError("MLFLOW_TRACKING_TOKEN must be one line of ASCII characters")
         headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
         try:
-            response = await self._client.request(method, f"{self._url}/api/2.0/mlflow/{path}", headers=headers, **content)
+            response = await self._client.request(
+                method, f"{self._url}/api/2.0/mlflow/{path}", headers=headers, **content
+            )
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise TrackingError(f"{self._url} cannot be reached: {str(error) or type(error).__name__}") from error
         return self._document(response)
@@ -150,7 +152,9 @@ class Mlflow:
         if response.is_success and isinstance(document, dict):
             return document
         error = document if isinstance(document, dict) else {}
-        why = _HINTS.get(response.status_code) or error.get("message") or "check that this is the URL of an MLflow server"
+        why = (
+            _HINTS.get(response.status_code) or error.get("message") or "check that this is the URL of an MLflow server"
+        )
         kind = _NotFoundError if error.get("error_code") == "RESOURCE_DOES_NOT_EXIST" else TrackingError
         raise kind(f"{self._url} answered {response.status_code} {response.reason_phrase}: {why}")
 

@@ -37,6 +37,6 @@ class WarningReason(StrEnum):
     TIED_TENSORS_SENT_TWICE = "TiedTensorsSentTwice"
     """Tied tensors are sent under each of their names, which changes what clipNorm, TopK or a robust rule computes."""
     TRACKING_FAILED = "TrackingFailed"
-    """A tracker of spec.tracking lacks metrics. The controller keeps trying, and removes this warning if it succeeds."""
+    """A tracker of spec.tracking lacks metrics. The controller keeps trying, and then removes this warning."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from metisfl.cli.extensible import ExtensibleGroup
 from metisfl.cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
@@ -25,9 +26,9 @@ def parse_version(_context: click.Context, _option: click.Parameter, text: str |
         raise click.BadParameter(f"{text!r} is neither a number from 0 nor 'best'") from None
 
 
-@click.group()
+@click.group(cls=ExtensibleGroup, offered_as="metisfl.model_commands")
 def model() -> None:
-    """Work with the models of federations in a cluster."""
+    """Download trained models, and convert them."""
 
 
 @model.command("get", short_help="Download a federation's model.")

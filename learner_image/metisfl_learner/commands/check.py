@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from metisfl.cli.extras import require
 from metisfl.cli.parameters import parameters_option
-
-if TYPE_CHECKING:
-    from metisfl.spec import Federation
-    from metisfl_learner.commands.learners import LocalLearner
 
 
 @click.command(short_help="Try out a learner with one batch.")
@@ -39,28 +34,16 @@ def check(context: click.Context, target: str, learner: str | None, parameters: 
       metisfl check my_learner:MyLearner -p data=train.csv
     """
     require("learner", "threadpoolctl")
-    from metisfl_learner.commands.learners import failures_shown, federation_of, read_federation
+    from metisfl_learner.commands.learners import chosen_learner, failures_shown, federation_of, read_federation
     from metisfl_learner.commands.trial_report import results
 
     if target.endswith(".py"):
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")
     is_class = ":" in target and not Path(target).exists()
     federation = federation_of(target) if is_class else read_federation(context, Path(target))
-    chosen = _chosen(federation, learner)
+    chosen = chosen_learner(federation, learner)
     share = f"share {chosen.partition.index + 1} of {chosen.partition.count} of the data"
     click.echo(f"{federation.spec.learner.entrypoint} as {chosen.name}, with {share}")
     with failures_shown():
         for line in results(federation, chosen.context(parameters)):
             click.echo(line)
-
-
-def _chosen(federation: Federation, name: str | None) -> LocalLearner:
-    """Raises click.UsageError."""
-    from metisfl_learner.commands.learners import learners_of
-
-    learners = [learner for learner in learners_of(federation) if not learner.evaluator]
-    for learner in learners:
-        if name in (None, learner.name):
-            return learner
-    names = ", ".join(learner.name for learner in learners[:10])
-    raise click.UsageError(f"--learner {name}: no learner of this name trains; there are {names}")

@@ -77,6 +77,16 @@ def learners_of(federation: Federation) -> list[LocalLearner]:
     return found
 
 
+def chosen_learner(federation: Federation, name: str | None) -> LocalLearner:
+    """The learner of the option --learner, by default the first that trains. Raises click.UsageError."""
+    learners = [learner for learner in learners_of(federation) if not learner.evaluator]
+    for learner in learners:
+        if name in (None, learner.name):
+            return learner
+    names = ", ".join(learner.name for learner in learners[:10])
+    raise click.UsageError(f"--learner {name}: no learner of this name trains; there are {names}")
+
+
 def read_federation(context: click.Context, file: Path) -> Federation:
     """The Federation in a file. After this, the current process finds the learners' code like learner processes do.
 

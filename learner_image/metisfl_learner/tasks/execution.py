@@ -258,6 +258,13 @@ def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
     _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(weights))
 
 
+def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights, folder: Path, *, merge: bool) -> None:
+    """Let the learner write a trained model. Raises LearnerError."""
+    if frozen_weights:
+        _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(frozen_weights))
+    _call("export_model()", lambda: prepared.learner.export_model(weights, folder, merge=merge))
+
+
 def evaluate(
     prepared: PreparedLearner, task: pb.Task, model: Buffer, progress: Progress | None = None
 ) -> pb.Evaluation:

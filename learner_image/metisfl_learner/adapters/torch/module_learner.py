@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,7 @@ from metisfl_learner.adapters.common import seed_generators
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.torch import weights as state
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, class_names, labels_of
+from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.gradients import Correction, GradientTerm, ProximalTerm
 from metisfl_learner.adapters.torch.personal import PersonalTensors
 from metisfl_learner.adapters.torch.sending import Send, roles
@@ -67,6 +69,12 @@ class ModuleLearner(Learner):
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._training_batch_size = self._train.size(task)
         return self.evaluate(weights)
+
+    def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
+        if personal := self._roles.personal:
+            raise ValueError(f"'{personal[0]}' is trained at each site and not sent, so the model is incomplete")
+        state.load(self.model, weights)
+        export_module(self.model, folder, self.context.warn, merge=merge)
 
     @contextmanager
     def _during_training(self, weights: Weights, task: TrainingTask) -> Iterator[Iterator[Any]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Iterable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Literal
 
 import torch
@@ -19,7 +20,7 @@ from metisfl_learner.adapters.torch.losses import Loss
 from metisfl_learner.adapters.torch.means import Mean
 from metisfl_learner.adapters.transformers.padding import Collator, padded, without_unused_columns
 from metisfl_learner.adapters.transformers.splits import train_and_test
-from metisfl_learner.learner import LearnerContext
+from metisfl_learner.learner import LearnerContext, Weights
 from metisfl_learner.pooling import PooledMetrics
 
 
@@ -64,7 +65,13 @@ class TransformersLearner(TorchLearner):
         collate = without_unused_columns(collator, self._columns)
         super().__init__(context, model, train, test, collate=collate, **{**defaults, **options})
         self._declare_names("classes", _label_names(base.config))
-        self._declare_names("vocabulary", _tokens(tokenizer or getattr(collator, "tokenizer", None)))
+        self._tokenizer: Any = tokenizer or getattr(collator, "tokenizer", None)
+        self._declare_names("vocabulary", _tokens(self._tokenizer))
+
+    def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
+        super().export_model(weights, folder, merge=merge)
+        if hasattr(self._tokenizer, "save_pretrained"):
+            self._tokenizer.save_pretrained(str(folder))
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
         # Models pass on what they do not know to functions that refuse it.

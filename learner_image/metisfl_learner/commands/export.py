@@ -1,0 +1,79 @@
+"""`metisfl model export`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import click
+
+from metisfl.cli.extras import require
+from metisfl.cli.parameters import parameters_option
+
+
+@click.command(short_help="Convert a trained model to the format of its framework.")
+@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("model", type=click.Path(path_type=Path))
+@click.option(
+    "-o",
+    "--output",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path("exported"),
+    show_default=True,
+    help="New or empty folder to write to.",
+)
+@click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
+@click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
+@parameters_option
+@click.pass_context
+def export(
+    context: click.Context,
+    file: Path,
+    model: Path,
+    output: Path,
+    merge: bool,
+    learner: str | None,
+    parameters: dict[str, str],
+) -> None:
+    """Write MODEL in the format of its framework: a folder for from_pretrained, a .keras file, a fitted estimator of
+    scikit-learn, or a state dict of PyTorch.
+
+    MODEL is a safetensors file of the federation in FILE, or the output folder of a run. A learner of that federation
+    is created in this process, as by `metisfl check`, so its code and some data must be on this machine.
+
+    \b
+    Examples:
+      metisfl model export federation.yaml trained -o adapter
+      metisfl model export federation.yaml trained/best.safetensors --merge -o fine-tuned
+    """
+    require("learner", "threadpoolctl")
+    from metisfl.display.formatting import size
+    from metisfl.local.folder.run_folder import RunFolder
+    from metisfl.wire.model_files import read_model
+    from metisfl_learner.commands import trial
+    from metisfl_learner.commands.learners import chosen_learner, failures_shown, read_federation
+    from metisfl_learner.tasks.export import export_model
+
+    federation = read_federation(context, file)
+    chosen = chosen_learner(federation, learner)
+    try:
+        if output.exists() and any(output.iterdir()):
+            raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
+        trained = read_model(RunFolder(model).model if model.is_dir() else model)
+    except OSError as error:
+        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.name}", err=True)
+    try:
+        output.mkdir(parents=True, exist_ok=True)
+        # Files are only moved into place if the export succeeds.
+        with failures_shown(), TemporaryDirectory(dir=output, prefix=".unfinished-") as unfinished:
+            export_model(trial.prepare(federation, chosen.context(parameters)), trained, Path(unfinished), merge=merge)
+            for written in list(Path(unfinished).iterdir()):
+                written.rename(output / written.name)
+    except OSError as error:
+        raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
+    for written in sorted(filter(Path.is_file, output.rglob("*"))):
+        click.echo(f"{written}: {size(written.stat().st_size)}")

@@ -1,0 +1,37 @@
+"""Lets a learner write a trained model in the format of its framework."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from metisfl.wire.model_files import Model
+from metisfl_learner.tasks.execution import PreparedLearner, export
+from metisfl_learner.user_code.checks import Description, LearnerError
+
+
+def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge: bool) -> None:
+    """`model`: a published model, with frozen and tied tensors. Raises LearnerError."""
+    learner, description = prepared.learner, prepared.description
+    if problems := _differences(description, model):
+        more = f"; and {len(problems) - 3} more" if len(problems) > 3 else ""
+        raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(problems[:3])}{more}")
+    sent = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
+    frozen = {name: array for name, array in model.items() if name not in sent}
+    export(prepared, sent, frozen, folder, merge=merge)
+    if not any(folder.iterdir()):
+        raise LearnerError("export_model() wrote nothing to the folder that it was given")
+
+
+def _differences(description: Description, model: Model) -> list[str]:
+    """Frameworks skip tensors that they do not know, so the export would silently have untrained weights."""
+    tensors = description.unsent.whole(description.unsent.agreed(description.layout, without_ties=True)[0])
+    return [
+        *(f"it has no tensor '{name}'" for name in tensors if name not in model),
+        *(f"the learner has no tensor '{name}'" for name in model if name not in tensors),
+        *(
+            f"'{name}' has shape {model[name].shape}, and the learner's {tuple(tensor.shape)}"
+            for name, tensor in tensors.items()
+            if name in model and model[name].shape != tuple(tensor.shape)
+        ),
+        *model.input_names.difference(description.input_names),
+    ]

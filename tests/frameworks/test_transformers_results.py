@@ -1,0 +1,88 @@
+"""Exports and pooled metrics of TransformersLearner, against Transformers, PEFT and scikit-learn."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+import torch
+from peft import LoraConfig, PeftModel, get_peft_model
+from sklearn.metrics import f1_score
+from transformers import AutoModelForSequenceClassification, AutoTokenizer, BertForTokenClassification, ByT5Tokenizer
+
+from metisfl.pooled_metrics import values_of
+from metisfl_learner.adapters.transformers import TransformersLearner
+from metisfl_learner.adapters.transformers.padding import padded
+from tests.frameworks.test_transformers import classifier, language_model, texts
+from tests.unit.learner.adapters.torch_samples import task
+
+INPUTS = torch.arange(1, 9).reshape(2, 4)
+
+
+@pytest.fixture
+def tuned(make_context, tmp_path):
+    """Returns a new learner, the weights that another one has trained, and the logits of that one."""
+    classifier().save_pretrained(tmp_path / "base")
+
+    def create(change):
+        base = AutoModelForSequenceClassification.from_pretrained(tmp_path / "base")
+        model = get_peft_model(base, LoraConfig(task_type="SEQ_CLS", target_modules=["query", "value"]))
+        change(base)
+        data = texts(8, labels=0) + texts(8, labels=1)
+        return TransformersLearner(make_context(), model, {"train": data, "test": data}, tokenizer=ByT5Tokenizer())
+
+    def train(change=lambda base: None):
+        trainer = create(change)
+        weights = trainer.train(trainer.initial_weights(), task(learning_rate=0.05)).weights
+        return create(change), weights, trainer.model.eval()(INPUTS).logits
+
+    return train
+
+
+def test_an_adapter_alone_gives_the_trained_model(tuned, tmp_path):
+    learner, weights, expected = tuned()
+    learner.export_model(weights, tmp_path / "out")
+    assert not (tmp_path / "out" / "model.safetensors").exists()
+    base = AutoModelForSequenceClassification.from_pretrained(tmp_path / "base")
+    assert not torch.allclose(base(INPUTS).logits, expected, atol=1e-3)
+    torch.testing.assert_close(PeftModel.from_pretrained(base, tmp_path / "out").eval()(INPUTS).logits, expected)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda base: base.bert.embeddings.LayerNorm.requires_grad_(),
+        lambda base: base.bert.pooler.dense.bias.data.add_(1),
+    ],
+    ids=["a trained layer", "another base"],
+)
+def test_an_incomplete_adapter_is_refused_and_can_be_merged(tuned, tmp_path, change):
+    learner, weights, expected = tuned(change)
+    with pytest.raises(ValueError, match=r"is not in the adapter, .*use --merge"):
+        learner.export_model(weights, tmp_path / "adapter")
+    learner.export_model(weights, tmp_path / "out", merge=True)
+    merged = AutoModelForSequenceClassification.from_pretrained(tmp_path / "out")
+    torch.testing.assert_close(merged(INPUTS).logits, expected)
+    assert AutoTokenizer.from_pretrained(tmp_path / "out")("a") == ByT5Tokenizer()("a")
+
+
+def pooled(context, model, data, name):
+    learner = TransformersLearner(
+        context, model, {"train": data, "test": data}, pooled_metrics=[name], micro_batch_size=3
+    )
+    return values_of(learner.evaluate(learner.initial_weights()).sums)[name]
+
+
+def test_perplexity_is_that_of_all_tokens(make_context):
+    model, data = language_model(), texts(10)
+    expected = model(**padded(data, pad_token=0)).loss.exp().item()
+    assert pooled(make_context(), model, data, "perplexity") == pytest.approx(expected, rel=1e-5)
+
+
+def test_f1_of_tokens_leaves_out_padding(make_context):
+    config = classifier().config
+    config.num_labels = 3
+    model = BertForTokenClassification(config).eval()
+    data = [text | {"labels": [token % 3 for token in text["input_ids"]]} for text in texts(10)]
+    predicted = np.hstack([model(torch.tensor([text["input_ids"]])).logits[0].argmax(-1).numpy() for text in data])
+    expected = f1_score(np.hstack([text["labels"] for text in data]), predicted, average="macro")
+    assert pooled(make_context(), model, data, "f1") == pytest.approx(expected)
