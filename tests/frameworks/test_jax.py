@@ -11,7 +11,9 @@ from typing import Any
 import ml_dtypes
 import numpy as np
 import pytest
+from sklearn.metrics import f1_score
 
+from metisfl.pooled_metrics import values_of
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 
@@ -324,3 +326,19 @@ def test_metrics_with_weights_are_exact_over_batches(make_context: Context, monk
 def test_metric_for_each_example_is_refused(make_context: Context) -> None:
     with pytest.raises(ValueError, match="metric 'right' must be the mean over a batch"):
         learner(make_context(), metrics=lambda params, x, y: {"right": y == 1}).check_one_batch()
+
+
+@pytest.mark.parametrize("width", [3, 1])
+def test_pooled_metrics_of_logits(make_context: Context, width: int) -> None:
+    labels, kernel = Y if width == 3 else Y % 2, np.linspace(-1, 1, 4 * width, dtype=np.float32).reshape(4, width) ** 3
+    names, data = ["f1", "perplexity"][:width], (X, labels)
+    options = {"pooled_metrics": names, "predict": lambda params, x, y: (x @ params["w"], y)}
+    learner = JaxLearner(make_context(), {"w": kernel}, lambda p, x, y: p["w"].sum(), optax.sgd, data, data, **options)
+    learner.check_one_batch()
+    logits = X @ kernel
+    if width == 1:
+        expected = {"f1": f1_score(labels, logits > 0)}
+    else:
+        entropy = optax.softmax_cross_entropy_with_integer_labels(logits, labels).mean()
+        expected = {"f1": f1_score(labels, logits.argmax(1), average="macro"), "perplexity": float(np.exp(entropy))}
+    assert values_of(learner.evaluate({"w": kernel}).sums) == pytest.approx(expected, rel=1e-5)

@@ -13,6 +13,7 @@ from metisfl_learner.adapters.common import batches_in_order, metric_names
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.jax.examples import Examples, count, take
 from metisfl_learner.adapters.jax.loss import Loss, arguments
+from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.weights import Tree
 from metisfl_learner.learner import Evaluation
 
@@ -20,16 +21,18 @@ from metisfl_learner.learner import Evaluation
 class HeldOut:
     """Held-out examples with the user's `metrics`, or else the loss."""
 
-    def __init__(self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None) -> None:
+    def __init__(self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling) -> None:
         self.count = count("test", examples)
         self._examples = examples
         self._loss = loss
         self._metrics = metrics
+        self._pooling = pooling
         self._compiled = jax.jit(self._measure)
         self._example_bytes: int | None = None
 
     def check(self, params: Tree, state: Tree) -> None:
-        """Raise if the metrics cannot be computed. This computes only shapes."""
+        """Raise if the metrics cannot be computed. Except for pooled metrics, this computes only shapes."""
+        self._pooling.sums(params, state, [take(self._examples, slice(2))])
         for name, value in jax.eval_shape(self._measure, params, state, take(self._examples, slice(2))).items():
             parts = value if isinstance(value, tuple) and len(value) == 2 else (value,)
             if any(getattr(part, "shape", None) != () for part in parts):
@@ -46,7 +49,8 @@ class HeldOut:
         for rows in batches_in_order(self.count, size):
             for name, value in self._compiled(params, state, take(self._examples, rows)).items():
                 terms[name].append(value if isinstance(value, tuple) else (value, len(rows)))
-        return Evaluation(self.count, metric_names({name: _mean(pairs) for name, pairs in terms.items()}))
+        sums = self._pooling.sums(params, state, (take(self._examples, rows) for rows in batches_in_order(self.count, size)))
+        return Evaluation(self.count, metric_names({name: _mean(pairs) for name, pairs in terms.items()}), sums=sums)
 
     def _measure(self, params: Tree, state: Tree, batch: Examples) -> Mapping[str, Any]:
         if self._metrics is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import jax
@@ -12,6 +12,7 @@ from metisfl_learner.adapters.common import ExampleMeans, class_labels, seed_gen
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
 from metisfl_learner.adapters.jax.loss import Loss
+from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.steps import Optimizer, Settings, Steps, TrainState, has_schedule
 from metisfl_learner.adapters.jax.weights import STATE, Tree, load_model, load_tree, named_arrays, reseeded, weights_of
 from metisfl_learner.adapters.kept_arrays import KeptArrays
@@ -36,6 +37,10 @@ class JaxLearner(Learner):
     `metrics(params, *batch)` returns means over held-out examples by name, by default the loss. For a mean over
     something else, such as tokens, it returns a pair of the mean and their number.
 
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
+    need `predict`, which gets the arguments of `metrics` and returns the outputs and the targets: values, or logits and
+    the numbers of the classes.
+
     Models with running statistics or random keys give these as `state`. Then it is `loss(params, state, *batch)`, which
     returns the loss and the next state, and `metrics(params, state, *batch)`. Keys are not sent, and each task and each
     learner has other ones.
@@ -58,11 +63,13 @@ class JaxLearner(Learner):
         state: Tree = None,
         *,
         keep_optimizer: bool = False,
+        pooled_metrics: Iterable[str] = (),
+        predict: Callable[..., Any] | None = None,
     ) -> None:
         super().__init__(context)
         self._params, self._state = jax.tree.map(jax.numpy.asarray, (params, state))
         self._train = as_arrays(train)
-        self._held_out = HeldOut(as_arrays(test), Loss(loss), metrics)
+        self._held_out = HeldOut(as_arrays(test), Loss(loss), metrics, Pooling(pooled_metrics, predict))
         self.train_examples = count("train", self._train)
         self.test_examples = self._held_out.count
         if self.train_examples == 0 and not context.evaluator:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
+import joblib
 import numpy as np
 from sklearn.base import is_classifier, is_clusterer, is_regressor
 from sklearn.metrics import log_loss, mean_squared_error
@@ -17,6 +19,7 @@ from metisfl_learner.adapters.common import seed_generators
 from metisfl_learner.adapters.sklearn import estimators, names, scalers, warm_start
 from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
 from metisfl_learner.learner import Array, Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.pooling import PooledMetrics
 
 Examples: TypeAlias = tuple[Any, Any]
 """Inputs (an array, a sparse matrix or a table) and targets; None as targets for clustering."""
@@ -49,6 +52,9 @@ class SklearnLearner(Learner):
     `measure` for other metrics. The columns of tables, the classes, and the categories and vocabularies of fitted
     transformers become `input_names`.
 
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. Of two
+    classes, the later one in sorted order is the positive one.
+
     Raises ValueError for other estimators, and for data that cannot be trained on.
     """
 
@@ -61,8 +67,11 @@ class SklearnLearner(Learner):
         train: Examples,
         test: Examples,
         classes: Iterable[Any] | None = None,
+        *,
+        pooled_metrics: Iterable[str] = (),
     ) -> None:
         super().__init__(context)
+        self._estimator, self._pooled_metrics = estimator, PooledMetrics(pooled_metrics).names
         self._data = {"train": _examples("train", train, estimator), "test": _examples("test", test, estimator)}
         self.train_examples, self.test_examples = (_length(x) for x, _ in self._data.values())
         if self.train_examples == 0 and not context.evaluator:
@@ -101,7 +110,12 @@ class SklearnLearner(Learner):
     def evaluate(self, weights: Weights) -> Evaluation:
         model, x, y = self._load(weights, "test")
         _, estimator = estimators.split(model)
-        return Evaluation(self.test_examples, self.measure(estimator, x, y))
+        return Evaluation(self.test_examples, self.measure(estimator, x, y), sums=self._sums(estimator, x, y))
+
+    def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
+        if merge:
+            raise ValueError("estimators have no adapters that can be merged; omit --merge")
+        joblib.dump(load_model(self._estimator, weights, self._data["train"][0], self._classes), folder / "model.joblib")
 
     def measure(self, estimator: Any, x: Any, y: Any) -> Mapping[str, float]:
         """Metrics of a trained estimator, each a mean over the given examples, which a pipeline has transformed."""
@@ -117,6 +131,17 @@ class SklearnLearner(Learner):
         elif hasattr(estimator, "predict_proba"):
             metrics["loss"] = log_loss(y, estimator.predict_proba(x), labels=estimator.classes_)
         return metrics
+
+    def _sums(self, estimator: Any, x: Any, y: Array) -> Mapping[str, Any]:
+        pooled = PooledMetrics(self._pooled_metrics)
+        if pooled.needs_values and is_regressor(estimator):
+            pooled.add_values(y, estimator.predict(x))
+        elif pooled.needs_classes and self._multi_label:
+            pooled.add_decisions(y, estimator.predict(x))
+        elif pooled.needs_classes and self._classes is not None:
+            targets, predicted = (np.searchsorted(self._classes, each) for each in (y, estimator.predict(x)))
+            pooled.add_classes(targets, predicted, len(self._classes))
+        return pooled.sums
 
     def _fit(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:
         """Train for a task. Returns the number of steps. `weight`: that of an example, for estimators that count."""

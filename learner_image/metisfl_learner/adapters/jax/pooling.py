@@ -1,0 +1,39 @@
+"""Pooled metrics from the user's function `predict`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import jax
+import numpy as np
+
+from metisfl_learner.adapters.jax.examples import Examples
+from metisfl_learner.adapters.jax.loss import arguments
+from metisfl_learner.adapters.jax.weights import Tree
+from metisfl_learner.adapters.logits import add_logits
+from metisfl_learner.pooling import PooledMetrics
+
+
+class Pooling:
+    """Raises ValueError for unknown names, and for names without `predict`."""
+
+    def __init__(self, names: Iterable[str], predict: Callable[..., Any] | None) -> None:
+        self._names = PooledMetrics(names).names
+        if self._names and predict is None:
+            raise ValueError("pooled_metrics needs predict(params, *batch), which returns the outputs and the targets")
+        self._predict = jax.jit(predict) if predict and self._names else None
+
+    def sums(self, params: Tree, state: Tree, batches: Iterable[Examples]) -> Mapping[str, Any]:
+        pooled = PooledMetrics(self._names)
+        if self._predict is None:
+            return {}
+        for batch in batches:
+            outputs, targets = (np.asarray(each, np.float64) for each in self._predict(*arguments(params, state, batch)))
+            if pooled.needs_values:
+                pooled.add_values(targets, outputs)
+            elif outputs.size == targets.size == len(targets):
+                pooled.add_decisions(targets, outputs > 0)
+            else:
+                add_logits(pooled, outputs, targets)
+        return pooled.sums
