@@ -301,8 +301,9 @@ class Conductor:
     # ---- what learners report
 
     def evaluated(self, learner: Learner, evaluation: pb.Evaluation) -> None:
-        if not evaluation.only_for_means:
+        if not evaluation.only_for_means and evaluation.task_id != learner.evaluated_task:
             self.metrics.undefined(learner.id, evaluation.undefined_metrics)
+        learner.evaluated_task = evaluation.task_id
         report = EvaluationReport(
             evaluation.examples,
             {metric.name: metric.value for metric in evaluation.metrics},

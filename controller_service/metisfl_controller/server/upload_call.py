@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias
 
@@ -25,7 +25,7 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.security.gate import Gate
 from metisfl_controller.server.calls import STALLED_SECONDS, Context, abort, first_message, holder, next_message
 from metisfl_controller.state.registry import Learner, UnknownLeaseError
-from metisfl_controller.transfers.checks import UploadError
+from metisfl_controller.transfers.checks import UploadError, check_evaluation
 from metisfl_controller.transfers.frozen import announced
 from metisfl_controller.transfers.uploads import Upload
 
@@ -78,6 +78,13 @@ class UploadCall:
             begin = next_message
         await asyncio.sleep(LAST_SECONDS)
 
+    def _take_evaluation(self, learner: Learner, report: pb.TrainingReport) -> None:
+        """If the upload has overtaken its task's evaluation, the round could close without that."""
+        if report.HasField("evaluation") and report.evaluation.task_id != learner.evaluated_task:
+            with suppress(UploadError):  # reported when the same message arrives on the task stream
+                check_evaluation(report.evaluation)
+                self._conductor.evaluated(learner, report.evaluation)
+
     async def _receive_one(self, begin: Begin, messages: Messages, context: Context) -> bool:
         """Receive one upload. Returns whether another one may follow on this stream. The header is read in this method,
         so that it and its layout are freed while the stream is idle."""
@@ -94,6 +101,8 @@ class UploadCall:
             return False
         if conductor.machine.will_expect(task):
             await abort(context, grpc.StatusCode.UNAVAILABLE, "the round has not started yet; try again")
+        if conductor.machine.expects(task):
+            self._take_evaluation(stream.learner, header.report)  # may end the federation
         if not conductor.machine.expects(task):
             await context.write(self._receipt(pb.OUTCOME_LATE, conductor.machine.why_late(task)))
             return False

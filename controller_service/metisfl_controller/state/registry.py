@@ -57,6 +57,8 @@ class Learner:
     """Since it was last lost. Rounds count on it."""
     activity: str = "Idle"
     progress: float = 0.0
+    evaluated_task: str = ""
+    """The task of its latest evaluation."""
     downloaded_at: float | None = None
     """Since when it has had the whole model for a task that it has not started."""
     unresponsive: bool = False

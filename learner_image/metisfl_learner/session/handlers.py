@@ -128,8 +128,7 @@ class TaskHandlers:
         task, prepared, progress = running.task, running.prepared, running.progress
         await self._policy.begin_training(task, running.log)
         received = await self._download_model(running)
-        if task.evaluate:
-            await self._report_metrics(running, received)
+        evaluation = await self._report_metrics(running, received) if task.evaluate else None
         running.set_activity(pb.ACTIVITY_TRAINING, lambda: progress.fraction)
         trained_from = await self._protection.describe_training(task, received.model, prepared.layout)
         if task.local_baseline:
@@ -142,10 +141,12 @@ class TaskHandlers:
         if not self._share_metrics:
             report.metrics_for_means.extend(report.metrics)
             del report.metrics[:], report.undefined_metrics[:]
+        if evaluation is not None:
+            report.evaluation.CopyFrom(evaluation)
         # The id changes when another task continues this one, which may have happened since the result was made.
         return replace(result, task_id=task.task_id, trained_from=trained_from)
 
-    async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> None:
+    async def _report_metrics(self, running: RunningTask, received: ReceivedModel) -> pb.Evaluation:
         await self._policy.begin_evaluation(running.task)
         running.set_activity(pb.ACTIVITY_EVALUATING)
         evaluation = await self._call(
@@ -163,6 +164,7 @@ class TaskHandlers:
         if not self._share_sums:
             del evaluation.sums[:]
         running.on_evaluation(evaluation)
+        return evaluation
 
     async def _download_model(self, running: RunningTask) -> ReceivedModel:
         await self._ensure_frozen(running)

@@ -10,6 +10,7 @@ from sklearn.metrics import confusion_matrix, f1_score
 
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.session.task_tracker import TaskTracker
 from tests.integration.controller.test_warnings import get
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.test_groups_in_process import stepper
@@ -67,3 +68,10 @@ async def test_sums_of_different_classes_are_not_added(tmp_path):
     found, _ = await run(tmp_path, [site(*CLINIC), site(*CLINIC, classes=3)])
     assert [metric["name"] for metric in found["metrics"]] == ["loss"]
     assert "different numbers of classes" in found["warnings"][0]["message"]
+
+
+async def test_an_evaluation_counts_if_the_update_overtakes_it(tmp_path, monkeypatch):
+    send = TaskTracker.evaluated
+    monkeypatch.setattr(TaskTracker, "evaluated", lambda *each: [] if "/train/" in each[1].task_id else send(*each))
+    _, own = await run(tmp_path, [site(*SCREENING), site(*CLINIC)])
+    assert [each["version"] for each in own] == [0, 0, 1, 1, 2, 2, 3, 3]

@@ -1282,6 +1282,7 @@ class TrainingReport(_message.Message):
     METRICS_FIELD_NUMBER: _builtins.int
     UNDEFINED_METRICS_FIELD_NUMBER: _builtins.int
     METRICS_FOR_MEANS_FIELD_NUMBER: _builtins.int
+    EVALUATION_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
     batches: _builtins.int
     epochs: _builtins.float
@@ -1300,6 +1301,10 @@ class TrainingReport(_message.Message):
         controllers would ignore that and store them.
         """
 
+    @_builtins.property
+    def evaluation(self) -> Global___Evaluation:
+        """The task's evaluation, if it has one. The Tasks stream has sent it too, but an upload can overtake that."""
+
     def __init__(
         self,
         *,
@@ -1310,10 +1315,11 @@ class TrainingReport(_message.Message):
         metrics: _abc.Iterable[_model_pb2.Metric] | None = ...,
         undefined_metrics: _abc.Iterable[_builtins.str] | None = ...,
         metrics_for_means: _abc.Iterable[_model_pb2.Metric] | None = ...,
+        evaluation: Global___Evaluation | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -21,7 +21,9 @@ from metisfl_learner.learner import Evaluation
 class HeldOut:
     """Held-out examples with the user's `metrics`, or else the loss."""
 
-    def __init__(self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling) -> None:
+    def __init__(
+        self, examples: Examples, loss: Loss, metrics: Callable[..., Mapping[str, Any]] | None, pooling: Pooling
+    ) -> None:
         self.count = count("test", examples)
         self._examples = examples
         self._loss = loss
@@ -49,7 +51,9 @@ class HeldOut:
         for rows in batches_in_order(self.count, size):
             for name, value in self._compiled(params, state, take(self._examples, rows)).items():
                 terms[name].append(value if isinstance(value, tuple) else (value, len(rows)))
-        sums = self._pooling.sums(params, state, (take(self._examples, rows) for rows in batches_in_order(self.count, size)))
+        sums = self._pooling.sums(
+            params, state, (take(self._examples, rows) for rows in batches_in_order(self.count, size))
+        )
         return Evaluation(self.count, metric_names({name: _mean(pairs) for name, pairs in terms.items()}), sums=sums)
 
     def _measure(self, params: Tree, state: Tree, batch: Examples) -> Mapping[str, Any]:

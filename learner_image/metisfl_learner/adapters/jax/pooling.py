@@ -29,7 +29,9 @@ class Pooling:
         if self._predict is None:
             return {}
         for batch in batches:
-            outputs, targets = (np.asarray(each, np.float64) for each in self._predict(*arguments(params, state, batch)))
+            outputs, targets = (
+                np.asarray(each, np.float64) for each in self._predict(*arguments(params, state, batch))
+            )
             if pooled.needs_values:
                 pooled.add_values(targets, outputs)
             elif outputs.size == targets.size == len(targets):

@@ -115,7 +115,9 @@ class SklearnLearner(Learner):
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         if merge:
             raise ValueError("estimators have no adapters that can be merged; omit --merge")
-        joblib.dump(load_model(self._estimator, weights, self._data["train"][0], self._classes), folder / "model.joblib")
+        joblib.dump(
+            load_model(self._estimator, weights, self._data["train"][0], self._classes), folder / "model.joblib"
+        )
 
     def measure(self, estimator: Any, x: Any, y: Any) -> Mapping[str, float]:
         """Metrics of a trained estimator, each a mean over the given examples, which a pipeline has transformed."""
