@@ -10,8 +10,9 @@ from typing import Any
 
 import numpy as np
 import pytest
-from sklearn.metrics import f1_score
+from sklearn.metrics import f1_score, r2_score
 
+from metisfl.pooled_metrics import values_of
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 
@@ -433,3 +434,34 @@ def test_only_small_models_are_evaluated_in_larger_batches() -> None:
     wide = keras.Sequential([keras.Input((4,)), keras.layers.RepeatVector(2**18), keras.layers.GlobalMaxPool1D()])
     any_length = keras.Sequential([keras.Input((None, 4)), keras.layers.Dense(2)])
     assert [batch_size(model, 5) for model in (compiled(), wide, any_length)] == [512, 5, 5]
+
+
+def test_an_exported_model_predicts_as_the_trained_one(make_context: Context, tmp_path: Path) -> None:
+    trainer = KerasLearner(make_context(), compiled(), (X, Y), (X, Y))
+    weights = trainer.train(trainer.initial_weights(), task()).weights
+    KerasLearner(make_context(), compiled(), (X, Y), (X, Y)).export_model(weights, tmp_path)
+    loaded = keras.saving.load_model(tmp_path / "model.keras")
+    np.testing.assert_array_equal(loaded.predict_on_batch(X), trainer.model.predict_on_batch(X))
+
+
+@pytest.mark.parametrize("case", ["labels", "ignored", "weighted", "one-hot", "multi-label", "regression"])
+def test_pooled_metrics_equal_scikit_learns(make_context: Context, case: str) -> None:
+    losses, one_hot, kept = keras.losses, np.eye(3, dtype=np.float32)[Y], Y != 2
+    loss, test = {
+        "labels": (losses.SparseCategoricalCrossentropy(from_logits=True), (X, Y[:, None])),
+        "ignored": (losses.SparseCategoricalCrossentropy(from_logits=True, ignore_class=2), (X, Y)),
+        "weighted": (losses.SparseCategoricalCrossentropy(from_logits=True), (X, Y, 2.0 * kept)),
+        "one-hot": (losses.CategoricalCrossentropy(from_logits=True), (X, one_hot)),
+        "multi-label": (losses.BinaryCrossentropy(from_logits=True), (X, one_hot)),
+        "regression": ("mae", (X, one_hot)),
+    }[case]
+    name = "r2" if case == "regression" else "f1"
+    learner = KerasLearner(make_context(), compiled(loss=loss, metrics=None), test, test, pooled_metrics=[name])
+    outputs, rows = learner.model.predict_on_batch(X), kept if case in ("ignored", "weighted") else slice(None)
+    if case == "regression":
+        expected = r2_score(one_hot, outputs)
+    elif case == "multi-label":
+        expected = f1_score(one_hot, outputs > 0, average="macro")
+    else:
+        expected = f1_score(Y[rows], outputs.argmax(1)[rows], average="macro")
+    assert values_of(learner.evaluate(learner.initial_weights()).sums) == {name: pytest.approx(expected, rel=1e-5)}

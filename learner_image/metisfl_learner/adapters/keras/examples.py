@@ -40,7 +40,7 @@ def size_of(name: str, examples: Examples) -> Size:
         raise ValueError(f"the {name} data can be read only once: use a PyDataset instead of a generator")
     if is_tf_dataset(examples) and int(examples.cardinality()) == -1:  # type: ignore[attr-defined]
         raise ValueError(f"the {name} data set has no end: leave out its repeat(); training passes over it as asked")
-    sizes = [int(keras.tree.flatten(batch)[0].shape[0]) for batch in _batches(examples)]
+    sizes = [int(keras.tree.flatten(batch)[0].shape[0]) for batch in batches_of(examples)]
     return Size(sum(sizes), len(sizes))
 
 
@@ -60,18 +60,19 @@ def first_inputs(examples: Examples) -> Any:
     """A few examples without their targets, which show a model the shapes."""
     if isinstance(examples, tuple):
         return keras.tree.map_structure(lambda array: array[:1], examples[0])
-    batch = next(iter(_batches(examples)))
+    batch = next(iter(batches_of(examples)))
     return batch[0] if isinstance(batch, tuple | list) else batch
 
 
 def targets(examples: Examples) -> Iterator[Any]:
     """The targets as NumPy arrays, batch by batch. There are none for a model with several outputs."""
-    for batch in [examples] if isinstance(examples, tuple) else _batches(examples):
+    for batch in [examples] if isinstance(examples, tuple) else batches_of(examples):
         if isinstance(batch, tuple | list) and len(batch) > 1 and hasattr(batch[1], "shape"):
             yield as_numpy(batch[1])
 
 
-def _batches(examples: Any) -> Iterator[Any]:
+def batches_of(examples: Any) -> Iterator[Any]:
+    """Of a data set that has batches of its own."""
     if isinstance(examples, keras.utils.PyDataset):
         return (examples[number] for number in range(examples.num_batches))
     return iter(examples)

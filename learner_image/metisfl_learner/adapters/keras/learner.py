@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import keras
@@ -15,6 +16,7 @@ from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.examples import Examples
 from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
 from metisfl_learner.adapters.keras.gradients import GradientTerms
+from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.weights import array_of, load_weights, named_variables, weights_of
 from metisfl_learner.learner import (
     Array,
@@ -26,6 +28,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.pooling import PooledMetrics
 
 
 class KerasLearner(Learner):
@@ -34,7 +37,8 @@ class KerasLearner(Learner):
     Loss, metrics and optimiser are those of `compile`, and so is the learning rate. `learning_rate_of_task` takes that
     of `spec.training` instead, and so does SCAFFOLD, which needs it. The optimiser's state begins anew with each task,
     unless `keep_optimizer` is set. `callbacks` and `class_weight` are given to `fit`, whose epochs are counted over all
-    tasks. `train` and `test` as in `Examples`; `test` may be empty.
+    tasks. `train` and `test` as in `Examples`; `test` may be empty. `pooled_metrics`: names such as "f1" or "rmse",
+    which the controller computes over the examples of all sites; they take a second pass over `test`.
 
     Raises ValueError for a model that is not compiled, and for data that cannot be trained on.
     """
@@ -53,6 +57,7 @@ class KerasLearner(Learner):
         keep_optimizer: bool = False,
         learning_rate_of_task: bool = False,
         class_weight: Mapping[int, float] | None = None,
+        pooled_metrics: Iterable[str] = (),
     ) -> None:
         super().__init__(context)
         if not model.compiled:
@@ -60,6 +65,7 @@ class KerasLearner(Learner):
         self.model = model
         self._train, self._test = train, test
         self._callbacks = callbacks
+        self._pooled_metrics = PooledMetrics(pooled_metrics).names
         self._kept = KeptArrays(context) if keep_optimizer else None
         self._learning_rate_of_task = learning_rate_of_task
         self._terms: GradientTerms | None = None
@@ -117,8 +123,15 @@ class KerasLearner(Learner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         load_weights(self.model, weights)
-        data = examples.arguments(self._test, evaluation_size.batch_size(self.model, self._batch_size))
-        return Evaluation(self.test_examples, self._reported(self.model.evaluate(**data, return_dict=True, verbose=0)))
+        size = evaluation_size.batch_size(self.model, self._batch_size)
+        logs = self.model.evaluate(**examples.arguments(self._test, size), return_dict=True, verbose=0)
+        sums = pooled_sums(self.model, self._pooled_metrics, self._test, size)
+        return Evaluation(self.test_examples, self._reported(logs), sums=sums)
+
+    def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
+        """Keras always saves layers with LoRA merged."""
+        load_weights(self.model, weights)
+        self.model.save(folder / "model.keras")
 
     def _reported(self, logs: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
         left_out = metrics.ACCURACY if self._accuracy_fault else ()

@@ -32,12 +32,9 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
     if compiled is None:
         return None
     plain, weighted = _has_accuracy(compiled._user_metrics), _has_accuracy(compiled._user_weighted_metrics)
-    loss = model.loss
-    name = loss if isinstance(loss, str) else getattr(loss, "__name__", type(loss).__name__)
-    options = getattr(loss, "_fn_kwargs", {})
-    if (plain or weighted) and name.lower().startswith(("binary", "bce")):
-        last_activation = getattr(model.layers[-1], "activation", None) if model.layers else None
-        logits = options.get("from_logits") and last_activation is not keras.activations.sigmoid
+    options = getattr(model.loss, "_fn_kwargs", {})
+    if (plain or weighted) and loss_name(model).startswith(("binary", "bce")):
+        logits = returns_logits(model)
         remedy = f"use keras.metrics.BinaryAccuracy('accuracy', threshold={0.0 if logits else 0.5})"
         for y in targets(examples):
             if y.ndim == 1 or y.shape[-1] == 1:
@@ -45,16 +42,29 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
             if not np.allclose(y.sum(axis=-1), 1, atol=1e-2):
                 return f"it assumes one class for each example, and the targets are multi-label; {remedy}"
     ignored = options.get("ignore_class")
-    if plain and ignored is not None and not _has_mask(model) and any((y == ignored).any() for y in targets(examples)):
+    if plain and ignored is not None and not has_mask(model) and any((y == ignored).any() for y in targets(examples)):
         return "it counts ignored labels; use weighted_metrics=['accuracy'], with a sample_weight of 0 for them"
     return None
+
+
+def loss_name(model: keras.Model) -> str:
+    """In lower case, such as "binary_crossentropy" or "binarycrossentropy"."""
+    loss = model.loss
+    return str(loss if isinstance(loss, str) else getattr(loss, "__name__", type(loss).__name__)).lower()
+
+
+def returns_logits(model: keras.Model) -> bool:
+    """After a sigmoid or softmax, Keras's losses use the logits before it, whatever `from_logits` says."""
+    activation = getattr(model.layers[-1], "activation", None) if model.layers else None
+    from_logits = getattr(model.loss, "_fn_kwargs", {}).get("from_logits")
+    return bool(from_logits) and activation not in (keras.activations.sigmoid, keras.activations.softmax)
 
 
 def _has_accuracy(metrics: Any) -> bool:
     return any(isinstance(metric, str) and metric in ACCURACY for metric in keras.tree.flatten(metrics))
 
 
-def _has_mask(model: keras.Model) -> bool:
+def has_mask(model: keras.Model) -> bool:
     """Metrics leave out masked positions, which usually are those with ignored labels."""
     layers = model._flatten_layers()
     return any(isinstance(layer, keras.layers.Masking) or getattr(layer, "mask_zero", False) for layer in layers)

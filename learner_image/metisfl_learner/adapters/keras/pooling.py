@@ -1,0 +1,68 @@
+"""Pooled metrics from a model's predictions. Its loss tells how outputs become classes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import keras
+import numpy as np
+
+from metisfl_learner.adapters.common import batches_in_order
+from metisfl_learner.adapters.keras.examples import Examples, as_numpy, batches_of, size_of
+from metisfl_learner.adapters.keras.metrics import has_mask, loss_name, returns_logits
+from metisfl_learner.adapters.logits import add_logits
+from metisfl_learner.learner import Array
+from metisfl_learner.pooling import PooledMetrics
+
+
+def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, batch_size: int) -> Mapping[str, Any]:
+    """Targets with a sample weight of 0 are left out, and all others count once. Raises ValueError."""
+    pooled = PooledMetrics(names)
+    for batch in _batches(examples, batch_size) if names else ():
+        x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
+        outputs = model.predict_on_batch(x)
+        if not (hasattr(outputs, "shape") and hasattr(y, "shape")):
+            raise ValueError("pooled_metrics needs a model with one output, and targets for it")
+        outputs, targets = as_numpy(outputs).astype(np.float64), as_numpy(y).astype(np.float64)
+        if weights is not None:
+            counted = as_numpy(weights) != 0
+            counted = counted[..., 0] if counted.ndim > 1 and counted.shape[-1] == 1 else counted
+            outputs, targets = outputs[counted], targets[counted]
+        elif outputs.ndim > 2 and has_mask(model) and _ignored_class(model) is None:
+            raise ValueError("pooled_metrics cannot see the model's mask: give masked targets a sample_weight of 0")
+        if pooled.needs_values:
+            pooled.add_values(targets, outputs)
+        else:
+            _add_classes(pooled, model, outputs, targets)
+    return pooled.sums
+
+
+def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targets: Array) -> None:
+    loss, logits = loss_name(model), returns_logits(model)
+    if loss.startswith(("binary", "bce")):
+        decisions = (outputs > (0.0 if logits else 0.5)).reshape(-1, outputs.shape[-1] if outputs.ndim > 1 else 1)
+        pooled.add_decisions(targets.reshape(decisions.shape), decisions)
+    elif "categorical" in loss:
+        if not loss.startswith("sparse"):
+            if not (targets.max(axis=-1) == 1).all():
+                raise ValueError(
+                    "pooled metrics of classes need one class for each example, and these targets are soft"
+                )
+            targets = targets.argmax(axis=-1)
+        scores = outputs if logits else np.log(np.maximum(outputs, keras.config.epsilon()))
+        add_logits(pooled, scores, np.where(targets == _ignored_class(model), -1, targets))
+
+
+def _ignored_class(model: keras.Model) -> int | None:
+    ignored: int | None = getattr(model.loss, "_fn_kwargs", {}).get("ignore_class")
+    return ignored
+
+
+def _batches(examples: Examples, size: int) -> Iterator[Any]:
+    if not isinstance(examples, tuple):
+        yield from batches_of(examples)
+        return
+    arrays = keras.tree.map_structure(as_numpy, tuple(part for part in examples if part is not None))
+    for rows in batches_in_order(size_of("test", examples).examples, size):
+        yield keras.tree.map_structure(lambda array, rows=rows: array[rows], arrays)
