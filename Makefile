@@ -101,7 +101,8 @@ unit: $(READY) ## Unit tests only
 # Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
 adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers*.py tests/frameworks/test_fine_tuning.py \
-		tests/frameworks/test_lightning.py $(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers) \
+		tests/frameworks/test_lightning.py tests/frameworks/test_private_training.py \
+		$(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers) \
 		tests/conformance/test_numpy.py tests/conformance/test_sklearn.py
 	KERAS_BACKEND=torch $(BIN)/python -m pytest tests/frameworks/test_keras.py tests/conformance/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py tests/conformance/test_flower.py

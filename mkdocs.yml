@@ -43,6 +43,7 @@ nav:
       - Site policy and ledger: site-policy.md
       - Security: security.md
       - Privacy: privacy.md
+      - Differential privacy: differential-privacy.md
       - Model delivery: output.md
       - Tracking: tracking.md
       - Metrics: metrics.md

@@ -11,7 +11,7 @@ replicas: 1
 
 aggregator:
   # Send one update for all learners of a pod. The image must contain the controller, too: build it with
-  # `--build-arg FRAMEWORK="torch sklearn controller"`.
+  # `--build-arg FRAMEWORK="torch privacy sklearn controller"`.
   enabled: false
   # Number of learners in each pod. `resources` are for all of them.
   learners: 2

@@ -90,6 +90,7 @@ class ControllerMetrics:
         self._learner_metric = gauge(
             "metisfl_learner_metric", "Newest metrics of the model on one learner's held-out data", "learner", "metric"
         )
+        self._privacy = gauge("metisfl_privacy_epsilon", "Differential privacy by kind: spent, budget", "kind")
         self._learner_series: set[tuple[str, str]] = set()
         self._federation = federation
         self.bytes_sent = 0
@@ -100,6 +101,10 @@ class ControllerMetrics:
 
     def evaluators(self, state: str, count: int) -> None:
         self._evaluators.labels(self._federation, state).set(count)
+
+    def privacy(self, spent: float, budget: float) -> None:
+        self._privacy.labels(self._federation, "spent").set(spent)
+        self._privacy.labels(self._federation, "budget").set(budget)
 
     def sent(self, count: int) -> None:
         self.bytes_sent += count

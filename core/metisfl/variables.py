@@ -202,6 +202,17 @@ class LearnerVariable(Variable):
     )
     PEERS = "METISFL_PEERS", "file with the public identity keys of all learners, one per line", "none"
     POLICY = "METISFL_POLICY", "file with the [site's policy](site-policy.md)", "none: the federation's terms apply"
+    BUDGET_DIR = (
+        "METISFL_BUDGET_DIR",
+        "directory with the [privacy budgets](differential-privacy.md#a-sites-own-budget) of the site's data sets",
+        "`metisfl/budgets` in `XDG_STATE_HOME` or `~/.local/state`",
+    )
+    GROUP_MEMBER = (
+        "METISFL_GROUP_MEMBER",
+        "`true`: the learner is behind its site's aggregator, which enforces the policy except for the privacy budget. "
+        "`metisfl join --aggregate` sets this",
+        "`false`",
+    )
     LEDGER = (
         "METISFL_LEDGER",
         "`false`: keep no [ledger](site-policy.md#the-ledger) in the state directory, unless there is a policy. "

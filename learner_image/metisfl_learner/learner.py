@@ -21,8 +21,10 @@ from numpy.typing import NDArray
 
 from metisfl.differential_privacy.randomness import PrivateRng
 from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.timeline import Timeline
@@ -50,6 +52,9 @@ class Capability(StrEnum):
 
     CONTROL_VARIATES = "ControlVariates"
     """Training with `TrainingTask.correction`."""
+
+    PRIVATE_TRAINING = "PrivateTraining"
+    """Training with `TrainingTask.privacy`."""
 
 
 class ParameterError(ValueError):
@@ -83,6 +88,9 @@ class LearnerContext:
 
     federation_uid: str = ""
     """Distinguishes this federation from others with the same name."""
+
+    private_training: bool = field(default=False, kw_only=True)
+    """Whether every training has differential privacy: see `TrainingTask.privacy`."""
 
     fixed_seeds: bool = field(default=False, kw_only=True)
     """Whether adapters seed the global generators from the round and the partition, which the controller knows, so that
@@ -209,6 +217,13 @@ class TrainingTask:
 
     progress: Progress = field(default_factory=Progress)
 
+    privacy: PrivateTraining | None = field(default=None, kw_only=True)
+    """With differential privacy: how to clip gradients and add noise. Only set for learners with
+    Capability.PRIVATE_TRAINING."""
+
+    privacy_plan: pb.PrivacyPlan | None = field(default=None, kw_only=True, repr=False)
+    """For aggregators, which pass it on to their groups."""
+
     @property
     def private_rng(self) -> PrivateRng:
         """Random numbers that nobody can reproduce. Noise that protects data must come from here."""
@@ -234,9 +249,10 @@ class TrainingTask:
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """Indices into `examples` examples, batch by batch, until `steps` or all `epochs` are done. Each epoch has a
         new order, and its last batch may be smaller. Reports progress before each batch, and so may raise
-        TaskCancelled."""
+        TaskCancelled. With `privacy`, batches are random samples instead, whose sizes vary and may be 0."""
         total = self.batch_count(examples)
-        for number, batch in enumerate(islice(self._endless(examples), total)):
+        batches = self._endless(examples) if self.privacy is None else self.privacy.batches(examples)
+        for number, batch in enumerate(islice(batches, total)):
             self.report(number / total)
             yield batch
 
@@ -278,6 +294,9 @@ class TrainingResult:
 
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
     """As in `Evaluation`."""
+
+    privacy_spent: pb.PrivacySpent | None = field(default=None, kw_only=True, repr=False)
+    """For aggregators: what their groups have spent."""
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from types import MappingProxyType
@@ -27,6 +28,7 @@ class Terms:
     evaluator: bool
     transport: Transport
     secure_aggregation: pb.SecureAggregation | None
+    differential_privacy: pb.DifferentialPrivacy | None = None
     table: str = ""
     """`spec.table` as JSON."""
     all_trainable: bool = field(default=False, compare=False, kw_only=True)
@@ -55,9 +57,21 @@ class Terms:
             transport=transport,
             table=response.table,
             secure_aggregation=response.secure_aggregation if response.HasField("secure_aggregation") else None,
+            differential_privacy=_differential_privacy(response),
         )
 
     def differences(self, other: Terms) -> list[str]:
         """Names of the fields that differ."""
         compared = (each.name for each in fields(self) if each.compare)
         return [name for name in compared if getattr(self, name) != getattr(other, name)]
+
+
+def _differential_privacy(response: pb.JoinResponse) -> pb.DifferentialPrivacy | None:
+    """None for evaluators, which do not train. Raises FatalError."""
+    if response.evaluator or not response.HasField("differential_privacy"):
+        return None
+    terms = response.differential_privacy
+    positive = (terms.epsilon, terms.delta, terms.clip_norm, terms.noise_multiplier or 1.0)
+    if not all(0 < value < math.inf for value in positive) or terms.delta >= 1:
+        raise FatalError(ExitCode.REFUSED, "the controller has sent invalid settings for differential privacy")
+    return terms

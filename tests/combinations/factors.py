@@ -59,6 +59,15 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
         "yes": {"privacy.secureAggregation.type": "Masks"},
         "identities": {"privacy.secureAggregation.type": "Masks"},
     },
+    "noise": {
+        "no": {},
+        # Every example is in every batch, so the oracle has a closed formula for ε.
+        "yes": {
+            "privacy.differentialPrivacy": {"epsilon": "100000", "noiseMultiplier": "4"},
+            "training.batchSize": 1000,
+        },
+    },
+    "policy": _outside_of_spec("no", "yes"),
     "aggregator": _outside_of_spec("no", "spec", "join"),
     "dtype": _outside_of_spec("float32", "float64", "float16", "bfloat16"),
     "frozen": _outside_of_spec("no", "yes"),
@@ -113,6 +122,7 @@ _CONFLICTS = (
         | _other_than("weighting", "TrainingExamples")
         | _one_of("baseline", "yes"),
     ),
+    (_one_of("noise", "yes"), _one_of("baseline", "yes")),
     (_one_of("aggregator", "spec"), _one_of("masks", "identities")),
 )
 

@@ -52,9 +52,14 @@ class CombinationLearner(Learner):
         self._frozen = {name: np.array(array) for name, array in weights.items()}
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        if task.privacy is not None:
+            self._journal.write("charged", self._name, steps=task.privacy.steps)
         if not self._is_baseline:
             self._schedule.before_training(self._name, task)
         received, batches = self._read(weights), model.batches(self._plan, self._name)
+        if task.privacy is not None:
+            # The noise is left out of the update, in which the oracle must recognise constant values.
+            batches = len([task.privacy.noise(model.SIZE) for _ in task.batches(self.train_examples)])
         correction = model.flat(task.correction) if task.correction else 0.0
         values = model.trained(self._name, task.round, received) - batches * task.learning_rate * correction
         trained = model.tensors(self._plan, values)
@@ -63,6 +68,7 @@ class CombinationLearner(Learner):
             self._name,
             round=task.round,
             seed=task.seed,
+            batches=batches,
             learning_rate=task.learning_rate,
             received=received,
             correction=correction,

@@ -72,9 +72,8 @@ class Plan:
 
     def is_external(self, member: str) -> bool:
         """Whether it runs with `metisfl join`. Only these keep their state when a federation is restored."""
-        joins = self.row["aggregator"] == "join" or (
-            self.row["interruption"] == "restore" and not self.has("aggregator")
-        )
+        needs_site = self.row["interruption"] == "restore" or self.has("policy")
+        joins = self.row["aggregator"] == "join" or (needs_site and not self.has("aggregator"))
         return self.row["masks"] == "identities" or (member == SPECIAL and joins)
 
     def learners_of(self, member: str) -> list[str]:

@@ -77,6 +77,8 @@ def _join_options(plan: Plan, member: str) -> list[str]:
         options += ["--aggregate", str(len(plan.learners_of(member)))]
     if plan.row["masks"] == "identities":
         options += ["--identity", f"{member}.key", "--peers", "peers"]
+    if plan.has("policy"):
+        options += ["--policy", "policy.yaml"]
     return options
 
 
@@ -102,11 +104,28 @@ def _export(output: Path) -> bytes:
 def _write_inputs(plan: Plan, folder: Path) -> None:
     (folder / "row").write_text(describe(plan.row))
     (folder / "federation.yaml").write_text(json.dumps(plan.document, indent=2))
+    if plan.has("policy"):
+        (folder / "policy.yaml").write_text(json.dumps(_policy(plan)))
     if plan.has("initial_model"):
         tensors = model.initial(plan, from_file=True) | model.frozen(plan, from_file=True)
         save_file(tensors, folder / plan.spec["initialModel"]["file"])
     if plan.row["masks"] == "identities":
         (folder / "peers").write_bytes(b"\n".join(_write_key(folder / f"{member}.key") for member in plan.members))
+
+
+def _policy(plan: Plan) -> dict[str, object]:
+    """It requires what the federation offers, so it must change no result."""
+    spec = {
+        "entrypoints": [plan.spec["learner"]["entrypoint"]],
+        "parameters": {},
+        "minBatchSize": 32,
+        "maxTrainings": 999,
+    }
+    if plan.masks_members:
+        spec["secureAggregation"] = {}
+    if plan.has("noise"):
+        spec["differentialPrivacy"] = {"maxEpsilon": "100000"}
+    return {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": spec}
 
 
 def _write_key(file: Path) -> bytes:

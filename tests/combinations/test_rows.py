@@ -14,9 +14,10 @@ from tests.combinations.run import run
 
 QUICK = (
     "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,dtype=bfloat16,baseline=yes,pooled=yes,fault=failing",
-    "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,personal=yes,best=yes,interruption=resume",
+    "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,noise=yes,personal=yes,best=yes,interruption=resume",
     "protocol=FedBuff,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,best=yes,fault=slow",
-    "optimizer=Adam,masks=yes,aggregator=join,personal=yes,undefined_metric=yes,pooled=yes,best=yes,interruption=restore",
+    "optimizer=Adam,masks=yes,noise=yes,policy=yes,aggregator=join,personal=yes,"
+    "undefined_metric=yes,pooled=yes,best=yes,interruption=restore",
     "rule=Custom,selection=Custom,codec=Int8,dtype=float16,tied=yes,interruption=resume",
 )
 ALL_PAIRS = [

@@ -18,6 +18,7 @@ from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner import Learner, LearnerContext, PartitionPlace
 from metisfl_learner.connection.client import ControllerClient
+from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.loop import Session
 from metisfl_learner.tasks.execution import prepare
@@ -103,11 +104,12 @@ async def learn(
             log,
             terms.evaluator,
             fixed_seeds=True,
+            private_training=terms.differential_privacy is not None,
             timeline=Timeline(terms.earlier_uids),
         )
         return prepare("test:Class", learner_class, context, terms.transport, terms.federation_uid)
 
-    policy = policy or SitePolicy(identities)
+    policy = policy or SitePolicy(identities, budgets=Budgets(folder / str(ordinal)))
     async with ControllerClient(address, ledger=policy.ledger) as client:
         request = pb.JoinRequest(
             protocol_version=PROTOCOL_VERSION,

@@ -88,6 +88,8 @@ spec:
             # Kubernetes would restart a pod that exits.
             - name: METISFL_PARK_AFTER_STOP
               value: "true"
+            - name: METISFL_BUDGET_DIR
+              value: /var/lib/metisfl/budgets
             - name: METISFL_TERMINATION_LOG
               value: /dev/termination-log
             - name: METISFL_LOG_FORMAT

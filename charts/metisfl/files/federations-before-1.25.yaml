@@ -1701,6 +1701,44 @@ spec:
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
                     type: object
+                  differentialPrivacy:
+                    description: Train with differential privacy, within a budget.
+                    properties:
+                      unit:
+                        enum:
+                        - Example
+                        type: string
+                        default: Example
+                        description: 'What is hidden. Example: one training example. Learners clip the gradient of each example
+                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.'
+                      epsilon:
+                        description: Privacy budget of the whole run. Smaller values protect more. The run ends before it
+                          would be exceeded.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      delta:
+                        default: '0.00001'
+                        description: Probability with which the guarantee may fail. Keep it well below 1 divided by the number
+                          of units.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
+                        type: string
+                      clipNorm:
+                        default: '1'
+                        description: Largest L2 norm of one unit's contribution. Larger ones are scaled down to it.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      noiseMultiplier:
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                        description: Standard deviation of the noise, as a multiple of clipNorm. By default, the least with
+                          which the budget lasts for termination.maxRounds.
+                    required:
+                    - epsilon
+                    type: object
                 type: object
               output:
                 description: 'Copies of models outside of the controller''s volume, with a lineage file that describes how
@@ -2046,6 +2084,16 @@ spec:
                 - version
                 - sha256
                 - location
+                type: object
+              privacy:
+                description: What has been spent of privacy.differentialPrivacy.epsilon.
+                properties:
+                  epsilon:
+                    description: As a decimal string. With unit Example, the largest of any learner.
+                    maxLength: 32
+                    type: string
+                required:
+                - epsilon
                 type: object
               startTime:
                 format: date-time

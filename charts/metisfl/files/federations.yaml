@@ -1842,6 +1842,47 @@ spec:
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
                     type: object
+                  differentialPrivacy:
+                    description: Train with differential privacy, within a budget.
+                    properties:
+                      unit:
+                        enum:
+                        - Example
+                        type: string
+                        default: Example
+                        description: 'What is hidden. Example: one training example. Learners clip the gradient of each example
+                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.'
+                      epsilon:
+                        description: Privacy budget of the whole run. Smaller values protect more. The run ends before it
+                          would be exceeded.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      delta:
+                        default: '0.00001'
+                        description: Probability with which the guarantee may fail. Keep it well below 1 divided by the number
+                          of units.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
+                        type: string
+                      clipNorm:
+                        default: '1'
+                        description: Largest L2 norm of one unit's contribution. Larger ones are scaled down to it.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      noiseMultiplier:
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                        description: Standard deviation of the noise, as a multiple of clipNorm. By default, the least with
+                          which the budget lasts for termination.maxRounds.
+                    required:
+                    - epsilon
+                    type: object
+                    x-kubernetes-validations:
+                    - rule: double(self.delta) < 1.0
+                      message: delta must be below 1
                 type: object
               output:
                 description: 'Copies of models outside of the controller''s volume, with a lineage file that describes how
@@ -2165,6 +2206,19 @@ spec:
                 <= 1000'
               message: 'privacy.secureAggregation requires at most 1000 learners: each of them receives the keys of all others
                 in every round'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Example'' || has(self.privacy.differentialPrivacy.noiseMultiplier) || self.protocol.type == ''Synchronous'''
+              message: 'privacy.differentialPrivacy with unit Example requires noiseMultiplier, or protocol Synchronous: with
+                other protocols, the number of steps is not known in advance'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Example'' || !has(self.evaluation.localBaseline) || !self.evaluation.localBaseline'
+              message: 'privacy.differentialPrivacy with unit Example requires evaluation.localBaseline false: the baseline
+                is a second training on the same examples'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Example'' || self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
+                && g.role == ''Evaluator''))'
+              message: 'privacy.differentialPrivacy with unit Example requires storage in each learner group that trains in
+                pods: a new pod must know what its predecessor has spent; add `storage: {}`'
             - rule: has(self.managedBy) == has(oldSelf.managedBy) && (!has(self.managedBy) || self.managedBy == oldSelf.managedBy)
               message: managedBy is fixed when the federation is created; to change it, create another federation
             - rule: has(self.initialModel) == has(oldSelf.initialModel) && (!has(self.initialModel) || self.initialModel ==
@@ -2367,6 +2421,16 @@ spec:
                 - version
                 - sha256
                 - location
+                type: object
+              privacy:
+                description: What has been spent of privacy.differentialPrivacy.epsilon.
+                properties:
+                  epsilon:
+                    description: As a decimal string. With unit Example, the largest of any learner.
+                    maxLength: 32
+                    type: string
+                required:
+                - epsilon
                 type: object
               startTime:
                 format: date-time

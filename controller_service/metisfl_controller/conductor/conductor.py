@@ -31,6 +31,7 @@ from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
 from metisfl_controller.conductor.gauges import update_gauges
 from metisfl_controller.conductor.monitor import Monitor
+from metisfl_controller.conductor.privacy import PrivacyAccount
 from metisfl_controller.conductor.requested_round import RequestedRound
 from metisfl_controller.conductor.round_requests import RoundRequests
 from metisfl_controller.conductor.serving import Serving
@@ -110,6 +111,7 @@ class Conductor:
         self.transport = committed.transport
         self.committed = committed
         self.monitor = Monitor(federation.spec, registry, committed)
+        self.privacy = PrivacyAccount(federation.spec.differential_privacy, committed, metrics, self._background)
         self.connections = Connections(
             registry,
             self.committed,
@@ -129,6 +131,7 @@ class Conductor:
             will_expect=lambda task: self.machine.will_expect(task),
             why_late=lambda task: self.machine.why_late(task),
             handle=self._handle,
+            on_report=self.privacy.reported,
             log=log,
         )
         serving = Serving(engine, self.committed)
@@ -320,6 +323,10 @@ class Conductor:
             self._handle(m.Evaluated(learner.id, evaluation.model_version, report))
 
     def failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
+        if failure.budget_spent and self.privacy.at_learners and not learner.evaluator:
+            self.requests.budget_spent()
+            self._handle(m.BudgetSpent(learner.id))
+            return
         learner.fails(failure.message)
         self._log.error("task failed: %s", failure.message, extra={"learner": learner.id, "task": failure.task_id})
         try:
@@ -393,6 +400,8 @@ class Conductor:
     def _dispatch(self, command: m.Dispatch) -> None:
         message = task_message(command, self.federation.spec, self.clock())
         message.uncommitted.extend(self.validator.uncommitted(command.task.learner))
+        if command.task.kind is Kind.TRAIN:
+            self.privacy.fill(message, command.task.learner, self.federation.spec.termination.max_rounds)
         self.requests.fill(message, command.task.kind)
         if command.task.kind is Kind.INITIALISE:
             message.without_ties = self.connections.ties_are_known(command.task.learner)

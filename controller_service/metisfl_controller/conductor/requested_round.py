@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import zip_longest
+
+import numpy as np
 
 from metisfl.api.requests import (
     EvaluationSummary,
@@ -20,6 +23,7 @@ from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.interface import RoundStatus
 from metisfl_controller.rounds.values.evaluation import Mean, Total
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.privacy import Spent
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.requests import StoredRequest, write_request
 
@@ -38,6 +42,9 @@ class RequestedRound:
 
     ended: bool = False
     failure: str = ""
+    budget_spent: bool = False
+    spent: Spent | None = None
+    """With differential privacy: what the group had spent when the round ended."""
     record: RoundRecord | None = None
     """The round that was made from the model."""
 
@@ -61,6 +68,10 @@ class RequestedRound:
         """Add the parent's training settings to a learner's task."""
         task.round = self.asked.round
         task.training.CopyFrom(TrainingSettings.of(self.asked).message())
+        if self.asked.planned_rounds is not None:
+            task.privacy.rounds = self.asked.planned_rounds
+            parents = np.frombuffer(bytes.fromhex(self.asked.divergences or ""), "<f8")
+            task.privacy.divergences[:] = map(max, zip_longest(task.privacy.divergences, parents, fillvalue=0.0))
 
     async def take_model(self, base_version: int, committed: CommittedState) -> Buffer:
         """The model, which will be committed as this version. Raises StateError."""
@@ -75,6 +86,8 @@ class RequestedRound:
         base = ended.request.base_version
         if self.asked.train and not ended.failure and base is not None:
             self.record = (await committed.in_store(lambda: committed.store.rounds(base, 1)))[0]
+            if self.asked.planned_rounds is not None:
+                self.spent = await committed.in_store(committed.store.privacy.newest)
         self.failure, self.ended = ended.failure, True
 
     def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
@@ -90,7 +103,8 @@ class RequestedRound:
             evaluate=self.asked.evaluate,
             evaluation=_evaluation(metrics, totals if version == self.base_version else {}) if metrics else None,
             warnings=list(committed.warnings) if self.ended else [],
-            result=_result(self.record) if self.record else None,
+            result=_result(self.record, self.spent) if self.record else None,
+            budget_spent=self.budget_spent and bool(self.failure),
         )
 
 
@@ -105,7 +119,7 @@ def _evaluation(metrics: Mapping[str, Mean], totals: Mapping[str, Total]) -> Eva
     )
 
 
-def _result(record: RoundRecord) -> TrainingSummary:
+def _result(record: RoundRecord, spent: Spent | None) -> TrainingSummary:
     reports = record.contributed.values()
     means, examples = record.training_means, sum(report.examples for report in reports)
     return TrainingSummary(
@@ -115,6 +129,8 @@ def _result(record: RoundRecord) -> TrainingSummary:
         batches=sum(report.batches for report in reports),
         metrics=_values(means),
         metric_examples=_partial(means, examples),
+        epsilon=spent.epsilon if spent is not None and spent.divergences.any() else None,
+        divergences=[] if spent is None else spent.divergences.tolist(),
     )
 
 

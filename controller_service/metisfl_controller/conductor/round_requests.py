@@ -41,6 +41,11 @@ class RoundRequests:
     def end_federation(self, asked: EndRequest) -> None:
         self.handle(m.EndRequested(asked.complete, asked.message))
 
+    def budget_spent(self) -> None:
+        """A learner cannot pay for the requested round."""
+        if self.current is not None:
+            self.current.budget_spent = True
+
     def fill(self, message: pb.Task, kind: Kind) -> None:
         """Add the parent's settings to a learner's task."""
         if self.current is not None and kind is Kind.TRAIN:

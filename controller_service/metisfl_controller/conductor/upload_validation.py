@@ -36,6 +36,8 @@ class UploadValidator:
     why_late: Callable[[TaskId], str]
     handle: Callable[[m.Event], None]
     log: ContextLogger
+    on_report: Callable[[pb.TrainingReport], None] = lambda report: None
+    """Gets the report of every complete upload, also if it does not count."""
     accepted: dict[TaskId, TrainingReport] = field(default_factory=dict)
     _phase_changed: asyncio.Event = field(default_factory=asyncio.Event)
     _closed: bool = False
@@ -63,6 +65,7 @@ class UploadValidator:
         return await asyncio.shield(upload.validation)
 
     async def _validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
+        self.on_report(upload.report)
         flaw = await self._flaw(upload)
         task = upload.task
         while self.will_expect(task) and not self._closed:

@@ -263,6 +263,7 @@ class Delivery:
             outcome,
             frozenset(target.delivered),
             committed.best,
+            await committed.in_store(committed.store.privacy.epsilons),
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:

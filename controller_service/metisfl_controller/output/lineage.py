@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict
 from datetime import UTC, datetime
+from types import MappingProxyType
 from typing import Any
 
 from metisfl import __version__
@@ -29,20 +30,22 @@ def lineage(
     outcome: Outcome | None,
     delivered: Iterable[int],
     best: BestVersion | None = None,
+    epsilons: Mapping[int, float] = MappingProxyType({}),
 ) -> bytes:
     """The file as JSON text. Versions at the destination have the key `file`. `published` names the published
-    version, and `best` the best one."""
-    there = set(delivered)
+    version, and `best` the best one. `epsilons`: with differential privacy, what had been spent at each version."""
+    there, privacy = set(delivered), spec.differential_privacy
     document = {
         "federation": name,
         "uid": uid,
         "controllerVersion": __version__,
         "specSha256": spec_digest(spec),
         **({"codeSha256": code} if (code := load_all(spec)) else {}),
+        **({"differentialPrivacy": privacy.model_dump(mode="json", by_alias=True)} if privacy else {}),
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},
-        "versions": [_version(version, metrics, version.version in there) for version in versions],
+        "versions": [_version(version, metrics, version.version in there, epsilons) for version in versions],
         "rounds": [_round(record) for record in rounds],
     }
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n"
@@ -65,7 +68,9 @@ def spec_digest(spec: FederationSpec) -> str:
     return hashlib.sha256(json.dumps(document, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
 
 
-def _version(version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], there: bool) -> dict[str, Any]:
+def _version(
+    version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], there: bool, epsilons: Mapping[int, float]
+) -> dict[str, Any]:
     means = metrics.get(version.version, {})
     return {
         "version": version.version,
@@ -73,6 +78,7 @@ def _version(version: StoredVersion, metrics: Mapping[int, Mapping[str, Mean]], 
         "sha256": version.published.sha256,
         "bytes": version.published.bytes,
         "createdAt": _time(version.created_at),
+        **({"epsilon": epsilons[version.version]} if version.version in epsilons else {}),
         "metrics": {name: asdict(mean) for name, mean in sorted(means.items())},
     }
 

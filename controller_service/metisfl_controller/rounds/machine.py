@@ -67,6 +67,7 @@ class Machine:
         self.paused = False
         """A user has paused the run, so no round begins."""
         self._stopped = False
+        self._budget_spent: Conclusion | None = None
         if resumed.summation is not None:
             self._apply(resumed.summation)
 
@@ -146,6 +147,8 @@ class Machine:
                 self._training.rejected(task, why)
             case m.TaskFailed(task, why):
                 self._task_failed(task, why)
+            case m.BudgetSpent(learner):
+                self._out_of_budget(f"another training would exceed the privacy budget of {learner}")
             case m.Evaluated():
                 self._evaluated_by(event)
             case m.SummationEvent():
@@ -194,6 +197,16 @@ class Machine:
         self._training.failed(task, why)
         if self._final is not None:
             self._final.failed(task)
+
+    def _out_of_budget(self, message: str) -> None:
+        reason = RunReason.PRIVACY_BUDGET_SPENT
+        if self.plan.on_request:
+            if self.phase is Phase.TRAINING:
+                self._fail_round(reason, message)
+        elif self.version == 0 and self.phase is Phase.TRAINING:
+            self._fail(reason, f"{message} in the first round: raise epsilon or noiseMultiplier, or train less")
+        else:
+            self._budget_spent = Conclusion(reason, message)
 
     def _evaluated_by(self, event: m.Evaluated) -> None:
         if self.phase is Phase.BETWEEN and event.version == self.version:
@@ -396,7 +409,7 @@ class Machine:
         """Why the run must end now with its newest version; None if it continues."""
         if self._stopped:
             return Conclusion(RunReason.STOPPED, f"a user stopped the run at version {self.version}")
-        return self.termination.by_time(self.started_at, self._now)
+        return self._budget_spent or self.termination.by_time(self.started_at, self._now)
 
     def _why_wait(self) -> str:
         if self.why_idle:

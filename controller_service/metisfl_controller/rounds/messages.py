@@ -78,6 +78,13 @@ class TaskFailed:
 
 
 @dataclass(frozen=True)
+class BudgetSpent:
+    """A learner has not trained, because that would exceed its privacy budget."""
+
+    learner: str
+
+
+@dataclass(frozen=True)
 class Evaluated:
     """A learner's metrics of a version."""
 
@@ -183,6 +190,7 @@ Event = (
     | UpdateVerified
     | UpdateRejected
     | TaskFailed
+    | BudgetSpent
     | Evaluated
     | SummationEvent
     | SummationFailed

@@ -86,6 +86,7 @@ def federation_document(conductor: Conductor, published_version: StoredVersion |
         best=committed.best,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
+        privacy=conductor.privacy.document,
         codec=spec.transport.codec,
         bytes_sent=conductor.metrics.bytes_sent,
         bytes_received=conductor.metrics.bytes_received,

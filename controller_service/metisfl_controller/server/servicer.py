@@ -15,7 +15,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import secure_aggregation_of, table_of
+from metisfl.federation.terms import differential_privacy_of, secure_aggregation_of, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.input_names import InputNames
@@ -84,6 +84,7 @@ class Servicer:
             capabilities=announced(),
             table=table_of(self._conductor.federation.spec),
             secure_aggregation=secure_aggregation_of(self._conductor.federation.spec),
+            differential_privacy=differential_privacy_of(self._conductor.federation.spec.differential_privacy),
         )
         self._conductor.transport.tell(terms)
         if request.framework == AGGREGATOR:

@@ -140,3 +140,11 @@ CREATE TABLE IF NOT EXISTS fixed_fields (
   path  TEXT PRIMARY KEY,
   value TEXT NOT NULL
 );
+
+-- Differential privacy: what had been spent when a version was committed, or has been since the last one. Versions
+-- that spent nothing more have no row. divergences: JSON, see `metisfl.differential_privacy.accountant`.
+CREATE TABLE IF NOT EXISTS privacy_spent (
+  version     INTEGER PRIMARY KEY,
+  epsilon     REAL NOT NULL,
+  divergences TEXT NOT NULL
+);

@@ -41,6 +41,7 @@ from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
 from metisfl_controller.state.models import Allocate, read_model, remove_unfinished, write_model
+from metisfl_controller.state.privacy import PrivacyTable
 from metisfl_controller.state.records import (
     DiskFailedError,
     LearnerEvaluation,
@@ -129,6 +130,9 @@ class Store:
         self._versions = VersionTable(self._database, self.directory / "models")
         self._rule_states = RuleStates(self._database, self.directory / "models", uid, maker, learner_state)
         self._history = RoundHistory(self._database)
+        self.privacy = PrivacyTable(self._database)
+        self.spent_before = self.privacy.newest()
+        """The privacy that had been spent when this controller started."""
         self._masked_sums = MaskedSums(self._database, self.directory)
 
     def _start(self, uid: str, name: str, adopt: bool, federation: Federation | None) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
+from metisfl.differential_privacy.accountant import as_divergences
 from metisfl.pooled_metrics import POOLED_METRICS, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -80,7 +81,18 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
             raise UploadError(f"the report says {count} {what}, at most {MAX_COUNT} are allowed")
     if not (math.isfinite(report.seconds) and math.isfinite(report.epochs)):
         raise UploadError(f"the report says {report.epochs} epochs in {report.seconds} s; give finite numbers")
+    if report.HasField("privacy"):
+        _check_privacy(report.privacy)
     check_metrics([*report.metrics, *report.metrics_for_means], report.undefined_metrics)
+
+
+def _check_privacy(spent: pb.PrivacySpent) -> None:
+    if not 0 <= spent.epsilon < math.inf:
+        raise UploadError(f"the report says that ε = {spent.epsilon} was spent; give a finite number from 0")
+    try:
+        as_divergences(spent.divergences)
+    except ValueError as error:
+        raise UploadError(f"in the report, {error}") from error
 
 
 def check_evaluation(evaluation: pb.Evaluation) -> None:

@@ -141,6 +141,18 @@ class WarningDocument(_Document):
         return f"{self.reason}{f' ({where})' if where else ''}: {self.message}"
 
 
+class PrivacyDocument(_Document):
+    """The budget of spec.privacy.differentialPrivacy."""
+
+    unit: str
+    epsilon: float = Field(description="Spent so far; with unit Example, the largest of any learner")
+    budget: float
+    delta: float
+
+    def __str__(self) -> str:
+        return f"ε {self.epsilon:.3g} of {self.budget:g} for each {self.unit.lower()}, with δ {self.delta:g}"
+
+
 class FederationDocument(_Document):
     """`GET /v1/federation`: everything a status display needs, in one read."""
 
@@ -180,6 +192,7 @@ class FederationDocument(_Document):
         default=None, description="Kernels that are ready and needed, while a machine's first run compiles them"
     )
     output: OutputDocument | None = Field(default=None, description="Copies of models to spec.output, if it is set")
+    privacy: PrivacyDocument | None = Field(default=None, description="Set with differential privacy")
     codec: str = Field(default="Float32", description="Value of spec.transport.codec")
     bytes_sent: int = Field(
         default=0, description="Size of the models sent to learners, after encoding and compression"

@@ -26,6 +26,8 @@ class RunReason(StrEnum):
     """Model versions have met termination.targetMetric."""
     PLATEAU = "Plateau"
     """termination.plateau: the metric has not improved for the given number of versions."""
+    PRIVACY_BUDGET_SPENT = "PrivacyBudgetSpent"
+    """Another round would exceed privacy.differentialPrivacy.epsilon."""
     QUORUM_NOT_REACHED = "QuorumNotReached"
     """Too few learners of a round delivered an update, in all attempts that the protocol allows."""
     NO_UPDATES = "NoUpdates"

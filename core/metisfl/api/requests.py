@@ -47,6 +47,11 @@ class RoundRequest(_Document):
     proximal_mu: Annotated[float, Field(ge=0)] = 0.0
     seed: Annotated[int, Field(ge=0)] = 0
 
+    planned_rounds: Annotated[int, Field(ge=0, lt=2**32)] | None = None
+    divergences: Annotated[str, Field(max_length=4096, pattern=r"^([0-9a-f]{16})*$")] | None = None
+    """With differential privacy: the PrivacyPlan of the parent's task. Its divergences are little-endian float64, in
+    hexadecimal digits."""
+
 
 _MetricExamples = Annotated[
     dict[str, int], Field(description="Examples behind each metric that only some of the learners have reported")
@@ -71,6 +76,8 @@ class TrainingSummary(_Document):
     batches: int = Field(description="Likewise")
     metrics: dict[str, float] = Field(description="Example-weighted means of what learners reported for training")
     metric_examples: _MetricExamples = {}
+    epsilon: float | None = Field(default=None, description="With differential privacy: the largest of any learner")
+    divergences: list[float] = Field(default=[], description="Likewise, for each order of the accountant")
 
 
 class RequestedRoundDocument(_Document):
@@ -85,6 +92,7 @@ class RequestedRoundDocument(_Document):
     evaluation: EvaluationSummary | None = Field(default=None, description="Metrics of the given model, once known")
     warnings: list[WarningDocument] = Field(default=[], description="The group's list, once the round has ended")
     result: TrainingSummary | None = None
+    budget_spent: bool = Field(default=False, description="Whether it has failed because the privacy budget is spent")
 
 
 class TensorsDocument(_Document):

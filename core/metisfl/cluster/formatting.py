@@ -78,6 +78,7 @@ def details(federation: Json) -> list[str]:
         "round": rounds(federation),
         "learners": f"{learners(federation)} connected",
         **{entry["name"]: entry["value"] for entry in status.get("metrics", [])},
+        "epsilon": (status.get("privacy") or {}).get("epsilon", ""),
         "model": _model(status.get("globalModel") or {}),
         "endpoint": status.get("endpoint", ""),
         "groups": ", ".join(_groups(federation)),

@@ -21,6 +21,7 @@ FixedValues: TypeAlias = Mapping[str, Any]
 """JSON values by their path below `spec`."""
 
 _WITHOUT_EFFECT_ON_TRAINING = ("managedBy", "existingClaim", "storage", "parent")
+_PROTECTIONS = {"secureAggregation": "masks", "differentialPrivacy": "noise"}
 
 
 class FixedFieldsError(Exception):
@@ -47,22 +48,22 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     """The same federation starts again. Returns the changes to warn of. Raises FixedFieldsError.
 
     Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
-    group are derived from its parent's, and follow them. Neither may lose secure aggregation.
+    group are derived from its parent's, and follow them. Neither may lose a protection.
     """
     changes = list(_changes(stored, fixed_values(federation)))
     derived = federation.spec.parent is not None
-    if _loses_masks(stored, federation) or (changes and has_model and not derived):
+    if _lost_protection(stored, federation) or (changes and has_model and not derived):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
     return [] if derived else changes
 
 
 def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
     """Another federation continues from an archive or a claim, and may choose other values. Returns the changes to warn
-    of. Raises FixedFieldsError if it would lose secure aggregation."""
-    if _loses_masks(stored, federation):
+    of. Raises FixedFieldsError if it would lose a protection."""
+    if lost := _lost_protection(stored, federation):
         raise FixedFieldsError(
-            "it was trained with privacy.secureAggregation, which this federation does not set: set it, or, to train "
-            "without masks, start a new federation with the model as its initialModel"
+            f"it was trained with privacy.{lost}, which this federation does not set: set it, or, to train "
+            f"without {_PROTECTIONS[lost]}, start a new federation with the model as its initialModel"
         )
     relevant = {path: value for path, value in stored.items() if path != "initialModel"}
     return list(_changes(relevant, fixed_values(federation)))
@@ -82,13 +83,15 @@ def write_fixed_values(history: sqlite3.Connection, values: FixedValues) -> None
     history.executemany("INSERT INTO fixed_fields (path, value) VALUES (?, ?)", rows)
 
 
-def _loses_masks(stored: FixedValues, federation: Federation) -> bool:
-    return _has_masks(stored) and not _has_masks(fixed_values(federation))
+def _lost_protection(stored: FixedValues, federation: Federation) -> str | None:
+    """A field of `privacy` that was set, and is not any more."""
+    now = fixed_values(federation)
+    return next((name for name in _PROTECTIONS if _has(name, stored) and not _has(name, now)), None)
 
 
-def _has_masks(values: FixedValues) -> bool:
+def _has(protection: str, values: FixedValues) -> bool:
     privacy = values.get("privacy")
-    return isinstance(privacy, dict) and privacy.get("secureAggregation") is not None
+    return isinstance(privacy, dict) and privacy.get(protection) is not None
 
 
 def _values_at(value: Any, rest: tuple[str, ...], path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:

@@ -36,6 +36,7 @@ class Decision(Enum):
 
 CLIP_NORM = "aggregation.clipNorm"
 MASKS = "privacy.secureAggregation"
+DIFFERENTIAL_PRIVACY = "privacy.differentialPrivacy"
 _QUORUM = "protocol.synchronous.quorumPercent"
 _DEADLINE = "protocol.synchronous.roundDeadlineSeconds"
 
@@ -43,6 +44,7 @@ FIELDS: Mapping[Decision, tuple[str, ...]] = {
     Decision.INHERITED: (
         CLIP_NORM,
         MASKS,
+        DIFFERENTIAL_PRIVACY,
         _QUORUM,
         _DEADLINE,
         "aggregation.deterministic",

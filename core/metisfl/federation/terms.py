@@ -5,8 +5,16 @@ from __future__ import annotations
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
+from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.training import TrainingSpec
-from metisfl.wire.capabilities import CONTROL_VARIATES, PROXIMAL_TERM, SECURE_AGGREGATION, TABLES, Need
+from metisfl.wire.capabilities import (
+    CONTROL_VARIATES,
+    PRIVATE_TRAINING,
+    PROXIMAL_TERM,
+    SECURE_AGGREGATION,
+    TABLES,
+    Need,
+)
 from metisfl.wire.codecs import Codec
 from metisfl.wire.compression import Compression
 from metisfl.wire.training import TrainingSettings
@@ -59,6 +67,18 @@ def table_of(spec: FederationSpec) -> str:
     return "" if spec.table is None else spec.table.model_dump_json(by_alias=True, exclude_none=True)
 
 
+def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.DifferentialPrivacy | None:
+    """The budget of each learner; None if learners add no noise."""
+    if privacy is None or privacy.unit is not PrivacyUnit.EXAMPLE:
+        return None
+    return pb.DifferentialPrivacy(
+        epsilon=float(privacy.epsilon),
+        delta=float(privacy.delta),
+        clip_norm=float(privacy.clip_norm),
+        noise_multiplier=float(privacy.noise_multiplier or 0),
+    )
+
+
 def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
     """Capabilities that learners must have. Learners without them are refused when they join."""
     needs = []
@@ -71,4 +91,6 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
         needs.append(Need(SECURE_AGGREGATION, reason, "create the federation without it"))
     if spec.table is not None:
         needs.append(Need(TABLES, "spec.table is set", "create the federation without it"))
+    if differential_privacy_of(spec.differential_privacy) is not None:
+        needs.append(Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", "create the federation without it"))
     return tuple(needs)

@@ -167,6 +167,7 @@ def conclude(
         output=document.output.url if document.output and document.output.delivered is not None else None,
         report=folder.report,
         warnings=document.warnings,
+        privacy=document.privacy,
         failed_process=failed.process if failed else None,
     )
 

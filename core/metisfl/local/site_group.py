@@ -76,18 +76,29 @@ def run_site_group(site: SiteGroup, variables: Mapping[str, str], display: Displ
             LearnerVariable.PARK_AFTER_STOP: "false",
         },
     )
-    seeds: dict[str, str] = {LearnerVariable.FIXED_SEEDS: variables.get(LearnerVariable.FIXED_SEEDS, "false")}
     return run_federation(
         federation,
         folder,
         uid,
-        HostSettings(variables, usable_processors(), [site.import_path], listen=site.listen, learner_settings=seeds),
+        HostSettings(
+            variables,
+            usable_processors(),
+            [site.import_path],
+            listen=site.listen,
+            learner_settings=_member_settings(variables),
+        ),
         display,
         lambda record, path: None,
         Limits(startup=float(variables[LearnerVariable.CONNECT_DEADLINE_SECONDS])),
         lambda address: None,
         beside=[aggregator],
     )
+
+
+def _member_settings(variables: Mapping[str, str]) -> dict[str, str]:
+    """The site's choices that apply to the group's learners, too."""
+    passed = (LearnerVariable.FIXED_SEEDS, LearnerVariable.POLICY, LearnerVariable.BUDGET_DIR)
+    return {LearnerVariable.GROUP_MEMBER: "true", **{name: variables.get(name, "") for name in passed}}
 
 
 def prepare_folder(folder: RunFolder, federation: Federation, terms: SiteTerms) -> str:

@@ -27,6 +27,7 @@ _KEPT = (
     LearnerVariable.IDENTITY,
     LearnerVariable.PEERS,
     LearnerVariable.POLICY,
+    LearnerVariable.BUDGET_DIR,
     LearnerVariable.FIXED_SEEDS,
     LearnerVariable.TERMINATION_LOG,
 )

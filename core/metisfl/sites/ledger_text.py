@@ -37,6 +37,9 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
             return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
         case "evaluating":
             return "asked to evaluate", [f"version {entry['modelVersion']}"]
+        case "charge":
+            noise = [f"noise {number(entry['noiseMultiplier'])}", f"rate {number(entry['samplingRate'])}"]
+            return "spent privacy", [*_fields(entry, "steps"), *noise, f"ε {number(entry['epsilon'])} so far"]
         case "ready":
             return "sent sizes", _fields(entry, "trainExamples", "testExamples")
         case "evaluation":

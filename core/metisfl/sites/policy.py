@@ -10,10 +10,19 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from pydantic import Field, ValidationError
+from pydantic import AfterValidator, Field, ValidationError
 
 from metisfl.spec.documents import misread_keys, plain, read_documents
-from metisfl.spec.fields import Entrypoint, MetricName, ParameterKey, ParameterValue, SpecModel
+from metisfl.spec.fields import (
+    Entrypoint,
+    MetricName,
+    ObjectName,
+    ParameterKey,
+    ParameterValue,
+    PositiveDecimalString,
+    PositiveFraction,
+    SpecModel,
+)
 from metisfl.spec.privacy import MAX_LEARNERS
 from metisfl.spec.problems import SpecError, path_text, problems_of
 
@@ -23,13 +32,29 @@ _Count = Annotated[int, Field(ge=0, le=1_000_000_000)]
 _Values = Annotated[list[ParameterValue], Field(max_length=1000)]
 
 
+def _below_one(text: str) -> str:
+    if float(text) >= 1:
+        raise ValueError("must be below 1")
+    return text
+
+
 class MaskingPolicy(SpecModel):
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
     """Minimum number of updates in a sum."""
 
 
+class BudgetPolicy(SpecModel):
+    """The site's own privacy budget, for all federations together."""
+
+    max_epsilon: PositiveDecimalString
+    delta: Annotated[PositiveFraction, AfterValidator(_below_one)] = "0.00001"
+
+
 class PolicySpec(SpecModel):
     """A field that is not set restricts nothing."""
+
+    dataset: ObjectName | None = None
+    """Name of the site's data. Learners with the same name share the budget in `differential_privacy`."""
 
     entrypoints: Annotated[list[Entrypoint], Field(max_length=1000)] | None = None
     """Classes that may be imported."""
@@ -51,6 +76,9 @@ class PolicySpec(SpecModel):
     send_initial_model: bool = True
     secure_aggregation: MaskingPolicy | None = None
     """Updates must be masked."""
+
+    differential_privacy: BudgetPolicy | None = None
+    """Training must have differential privacy for each example."""
 
 
 class _Metadata(SpecModel):

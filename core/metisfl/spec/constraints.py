@@ -11,6 +11,7 @@ from metisfl.spec import (
     best,
     compatibility,
     controller,
+    differential_privacy,
     expose,
     groups,
     initial_model,
@@ -63,7 +64,11 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     *aggregation.CONSTRAINTS,
     *compatibility.CONSTRAINTS,
     *privacy.CONSTRAINTS,
+    *differential_privacy.CONSTRAINTS,
 )
+
+CLUSTER_CONSTRAINTS = differential_privacy.CLUSTER_CONSTRAINTS
+"""These apply only to learners in pods."""
 
 # The trained model depends on these fields. All others can change while a federation runs, and take effect in the next
 # round.
@@ -121,10 +126,19 @@ def _at(document: Json, path: tuple[str, ...]) -> Json | None:
     return found
 
 
-def check(federation: Json) -> None:
+def cluster_problems(federation: Federation) -> list[str]:
+    """One line for each of CLUSTER_CONSTRAINTS that is broken."""
+    try:
+        check(federation.model_dump(mode="json", by_alias=True, exclude_none=True), CLUSTER_CONSTRAINTS)
+    except BrokenConstraintsError as error:
+        return list(error.problems)
+    return []
+
+
+def check(federation: Json, constraints: tuple[Constraint, ...] = CONSTRAINTS) -> None:
     """Raise BrokenConstraintsError if a constraint is broken. `federation`: plain JSON with defaults."""
     problems = []
-    for rule in CONSTRAINTS:
+    for rule in constraints:
         target = _at(federation, rule.path)
         if target is not None and not rule.holds(target):
             where = ".".join(rule.path)

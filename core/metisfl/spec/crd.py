@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from metisfl.spec.constraints import CONSTRAINTS, FIXED
+from metisfl.spec.constraints import CLUSTER_CONSTRAINTS, CONSTRAINTS, FIXED
 from metisfl.spec.documents import yaml_text
 from metisfl.spec.examples import explained
 from metisfl.spec.federation import API_GROUP, API_VERSION, KIND, PLURAL, Federation, FederationSpec
@@ -87,7 +87,7 @@ def _with_examples(spec: Schema, parents: str = "") -> Schema:
 
 def _add_rules(root: Schema) -> None:
     _validate(root, (), _name_rule(), "metadata.name must be lower-case letters, digits and '-', at most 40 characters")
-    for rule in CONSTRAINTS:
+    for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
         if rule.cel:
             _validate(root, rule.path, rule.cel, rule.message)
     for fixed in FIXED:

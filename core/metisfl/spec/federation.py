@@ -21,7 +21,7 @@ from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.output import OutputSpec
-from metisfl.spec.privacy import PrivacySpec, SecureAggregationSpec
+from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAggregationSpec
 from metisfl.spec.protocol import ProtocolSpec
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
@@ -95,6 +95,10 @@ class FederationSpec(SpecModel):
     def best(self) -> BestSpec | None:
         """What makes a version the best one; None if none is kept."""
         return self.evaluation.best or default_best(self.termination)
+
+    @property
+    def differential_privacy(self) -> DifferentialPrivacySpec | None:
+        return None if self.privacy is None else self.privacy.differential_privacy
 
     @property
     def training_groups(self) -> list[LearnerGroup]:

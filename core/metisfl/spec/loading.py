@@ -11,6 +11,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from metisfl.entrypoints import suggest_entrypoint
+from metisfl.spec.constraints import cluster_problems
 from metisfl.spec.documents import misread_keys, parse_documents, plain, read_yaml
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
@@ -77,7 +78,7 @@ class FederationFile:
             federation = parse_federation(document)
         except SpecError as error:
             return error.problems
-        problems = list(misread_keys(document))
+        problems = [*misread_keys(document), *cluster_problems(federation)]
         entrypoint = federation.spec.learner.entrypoint
         if meant := suggest_entrypoint(entrypoint):
             # The schema accepts it, because `learner.py` could be a module `py` in a package `learner`.

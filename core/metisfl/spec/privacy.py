@@ -12,7 +12,7 @@ from metisfl.spec import groups, participants
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import properties_of, rules_that
 from metisfl.spec.constraint import Constraint, Json
-from metisfl.spec.fields import PositiveDecimalString, SpecModel
+from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.protocol import LateUpdates, ProtocolType
 from metisfl.spec.transport import CodecName
 
@@ -40,12 +40,40 @@ class SecureAggregationSpec(SpecModel):
     Masked values are integers: with a range of 8 and 50 learners, their mean is exact to 0.0000002."""
 
 
+class PrivacyUnit(StrEnum):
+    EXAMPLE = "Example"
+
+
+class DifferentialPrivacySpec(SpecModel):
+    """Noise limits what the models reveal about one unit of the data."""
+
+    unit: PrivacyUnit = PrivacyUnit.EXAMPLE
+    """What is hidden. Example: one training example. Learners clip the gradient of each example and add noise (DP-SGD,
+    arXiv 1607.00133), so their updates are protected from the controller, too."""
+
+    epsilon: PositiveDecimalString
+    """Privacy budget of the whole run. Smaller values protect more. The run ends before it would be exceeded."""
+
+    delta: PositiveFraction = "0.00001"
+    """Probability with which the guarantee may fail. Keep it well below 1 divided by the number of units."""
+
+    clip_norm: PositiveDecimalString = "1"
+    """Largest L2 norm of one unit's contribution. Larger ones are scaled down to it."""
+
+    noise_multiplier: PositiveDecimalString | None = None
+    """Standard deviation of the noise, as a multiple of clipNorm. By default, the least with which the budget lasts for
+    termination.maxRounds."""
+
+
 class PrivacySpec(SpecModel):
     """What others can learn of a learner's data."""
 
     secure_aggregation: SecureAggregationSpec | None = None
     """Hide each learner's update from the controller, which learns only their sum. For protocols with rounds and rules
     that use the mean of all updates."""
+
+    differential_privacy: DifferentialPrivacySpec | None = None
+    """Train with differential privacy, within a budget."""
 
 
 def _requires(what: str, reason: str, holds: Callable[[Json], bool], cel: str) -> Constraint:

@@ -152,6 +152,13 @@ class GlobalModelStatus(StatusModel):
     """Name of its file on the controller's volume."""
 
 
+class PrivacyStatus(StatusModel):
+    """What has been spent of privacy.differentialPrivacy.epsilon."""
+
+    epsilon: Annotated[str, StringConstraints(max_length=MAX_DECIMAL_LENGTH)]
+    """As a decimal string. With unit Example, the largest of any learner."""
+
+
 class FederationStatus(StatusModel):
     """The state that the operator last observed."""
 
@@ -177,6 +184,7 @@ class FederationStatus(StatusModel):
     """Latest metrics. The metric that termination.targetMetric names comes first."""
 
     global_model: GlobalModelStatus | None = None
+    privacy: PrivacyStatus | None = None
     start_time: datetime | None = None
     """When the first round began."""
 

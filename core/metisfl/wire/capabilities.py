@@ -35,6 +35,9 @@ class Capability:
     """Whether it depends on the learner's class, which declares it in `supports`. Otherwise, every learner and
     controller from release `since` on has it."""
 
+    examples: str = "TorchLearner and NumpyLearner"
+    """Classes that have it."""
+
 
 PROXIMAL_TERM = Capability(
     pb.CAPABILITY_PROXIMAL_TERM,
@@ -80,7 +83,24 @@ TABLES = Capability(
     since="0.2.0",
     meaning="read tables by the names of their columns",
 )
-KNOWN = (PROXIMAL_TERM, CONTROL_VARIATES, PARTIAL_MODELS, SECURE_AGGREGATION, IDENTITY_KEYS, ATTACHMENTS, TABLES)
+PRIVATE_TRAINING = Capability(
+    pb.CAPABILITY_PRIVATE_TRAINING,
+    name="PrivateTraining",
+    since="0.2.0",
+    meaning="clip the gradient of each example and add noise",
+    of_class=True,
+    examples="TorchLearner, TransformersLearner and JaxLearner",
+)
+KNOWN = (
+    PROXIMAL_TERM,
+    CONTROL_VARIATES,
+    PARTIAL_MODELS,
+    SECURE_AGGREGATION,
+    IDENTITY_KEYS,
+    ATTACHMENTS,
+    TABLES,
+    PRIVATE_TRAINING,
+)
 
 
 @dataclass(frozen=True)
@@ -113,10 +133,7 @@ def _message(need: Need, peer: str) -> str:
     if lacking.of_class:
         constant = pb.Capability.Name(lacking.number).removeprefix("CAPABILITY_")
         part = "class"
-        remedy = (
-            f"have the class do it and name Capability.{constant} in its `supports`, "
-            "as TorchLearner and NumpyLearner do"
-        )
+        remedy = f"have the class do it and name Capability.{constant} in its `supports`, as {lacking.examples} do"
     else:
         part, remedy = "release", f"upgrade the {peer} to release {lacking.since} or later"
     return (

@@ -17,7 +17,7 @@ from metisfl.backoff import Backoff
 from metisfl_learner.aggregator.group_controller import as_file, read_model
 from metisfl_learner.aggregator.warnings import forward_warnings
 from metisfl_learner.learner import LearnerContext, Progress, TaskCancelled, Weights
-from metisfl_learner.user_code.checks import DivergedError
+from metisfl_learner.user_code.checks import DivergedError, OutOfBudgetError
 
 T = TypeVar("T")
 
@@ -78,7 +78,8 @@ class Group:
         until_evaluated: bool = False,
         repeat_failed: bool = True,
     ) -> RequestedRoundDocument:
-        """Start the round unless the controller already has it, and wait for its end. Also raises TaskCancelled.
+        """Start the round unless the controller already has it, and wait for its end. Also raises TaskCancelled
+        and OutOfBudgetError.
 
         `until_evaluated`: return as soon as the metrics of `weights` are known. `repeat_failed`: start the round again
         if it failed before this call.
@@ -97,6 +98,8 @@ class Group:
                 forward_warnings(found.warnings, self.context.warnings)
             if until_evaluated and found.evaluation is not None:
                 return found
+            if found.budget_spent:
+                raise OutOfBudgetError(found.message)
             if found.message:
                 raise GroupError(f"the group's round has failed: {found.message}")
             if found.ended:

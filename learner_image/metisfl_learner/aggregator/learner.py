@@ -11,6 +11,7 @@ from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest, RequestedRoundDocument
 from metisfl.api.transport import http_client
 from metisfl.federation.site_terms import SiteTerms
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.rpc import AGGREGATOR
@@ -33,7 +34,7 @@ class Aggregator(Learner):
     """See `metisfl.federation.groups`. The parent gets one model for each round, with the sum of the examples."""
 
     framework = AGGREGATOR
-    supports = (Capability.PROXIMAL_TERM,)
+    supports = (Capability.PROXIMAL_TERM, Capability.PRIVATE_TRAINING)
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
@@ -128,6 +129,9 @@ class Aggregator(Learner):
             metrics=result.metrics,
             epochs=float(task.epochs),
             metric_examples=result.metric_examples,
+            privacy_spent=None
+            if result.epsilon is None
+            else pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences),
         )
 
     def federation_ended(self, reason: str) -> None:

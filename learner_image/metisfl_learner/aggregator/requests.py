@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import numpy as np
 import xxhash
 
 from metisfl.api.requests import RoundRequest
@@ -26,7 +27,7 @@ def training_request(
 ) -> RoundRequest:
     """The id is the same for the same training, also after a restart, so that the group does not repeat it. With
     protocol Asynchronous, trainings from one version differ only in their seed."""
-    settings = TrainingSettings.of(task)
+    settings, plan = TrainingSettings.of(task), task.privacy_plan
     left = 0.0 if task.deadline is None else task.deadline - now
     return RoundRequest(
         id=f"{federation_uid}/{task.round}/{_digest(weights, settings.message().SerializeToString())}",
@@ -35,6 +36,8 @@ def training_request(
         # The group must not give up first: its parent would take that for a failure, and continue without it.
         overtime_seconds=max(PARENT_ATTEMPTS * left, MIN_OVERTIME_SECONDS),
         round=task.round,
+        planned_rounds=None if plan is None else plan.rounds,
+        divergences=None if plan is None else np.array(plan.divergences, "<f8").tobytes().hex(),
         **settings.arguments(),
     )
 

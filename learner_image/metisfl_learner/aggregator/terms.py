@@ -17,11 +17,13 @@ import grpc
 import grpc.aio
 import numpy as np
 
-from metisfl.federation.inheritance import CLIP_NORM, MASKS
+from metisfl.federation.inheritance import CLIP_NORM, DIFFERENTIAL_PRIVACY, MASKS
 from metisfl.federation.site_terms import SiteTerms
+from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
+from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
@@ -62,7 +64,7 @@ def site_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> 
     group, _, ordinal = response.learner_id.rpartition("-")
     try:
         partition = PartitionSpec(index=response.partition.index, count=response.partition.count)
-        return SiteTerms(
+        terms = SiteTerms(
             parent=ParentSpec(federation=response.federation, group=group, ordinal=int(ordinal), partition=partition),
             federation_uid=response.federation_uid,
             earlier_uids=list(response.earlier_uids),
@@ -70,9 +72,19 @@ def site_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> 
             settings=json.loads(response.group_settings) if response.group_settings else _implied_settings(response),
             warnings={} if response.group_settings else {"GroupSettingsUnknown": _OLDER_CONTROLLER},
         )
+        _check_budget(terms, response)
     except ValueError as error:
         message = f"the federation's settings cannot be used for a group; use the controller's release: {error}"
         raise FatalError(ExitCode.REFUSED, message) from error
+    return terms
+
+
+def _check_budget(terms: SiteTerms, response: pb.JoinResponse) -> None:
+    """The group must have the budget that the aggregator accepts. Raises ValueError."""
+    inherited = terms.settings.get(DIFFERENTIAL_PRIVACY)
+    budget = None if inherited is None else differential_privacy_of(DifferentialPrivacySpec.model_validate(inherited))
+    if (budget or pb.DifferentialPrivacy()) != response.differential_privacy:
+        raise ValueError(f"{DIFFERENTIAL_PRIVACY} differs between the aggregator's terms and its group's")
 
 
 def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:

@@ -8,7 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from metisfl.federation.terms import required_capabilities, training_of, transport_of
+from metisfl.differential_privacy.budget import Budget, BudgetSpentError
+from metisfl.federation.terms import differential_privacy_of, required_capabilities, training_of, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
 from metisfl.spec.training import TrainingSpec
@@ -17,6 +18,7 @@ from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.transport import Transport
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import LearnerContext, Progress
+from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner, ReceivedModel
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
@@ -31,6 +33,7 @@ def prepare(federation: Federation, context: LearnerContext) -> PreparedLearner:
     learner_class = load_class(spec.learner.entrypoint)
     if message := refusal(required_capabilities(spec), announced(learner_class.supports), "learner"):
         raise FatalError(ExitCode.REFUSED, message)
+    context = replace(context, private_training=differential_privacy_of(spec.differential_privacy) is not None)
     return execution.prepare(spec.learner.entrypoint, learner_class, context, transport_of(spec))
 
 
@@ -46,9 +49,10 @@ def metrics_of(learner: PreparedLearner, model: Buffer) -> dict[str, float]:
 
 
 def trained_on_one_batch(
-    learner: PreparedLearner, training: TrainingSpec, model: Buffer
+    learner: PreparedLearner, training: TrainingSpec, model: Buffer, plan: PrivateTraining | None = None
 ) -> tuple[Buffer, pb.TrainingReport]:
-    """`model` after training on one batch, as in the first round of a federation. Raises LearnerError."""
+    """`model` after training on one batch, as in the first round of a federation. `plan`: with differential
+    privacy, the steps of that round. Raises LearnerError."""
     settings = replace(training_of(training, seed=0), steps=1).message()
     control = learner.encoder.downloads.control
     # The result is not sent, so it does not have to be encoded.
@@ -56,8 +60,24 @@ def trained_on_one_batch(
     learner = replace(learner, encoder_for=lambda layout: UpdateEncoder(lossless, layout, Stores()))
     received = ReceivedModel(model, None if control is None else control.layout.allocate())
     task = pb.Task(task_id="check", round=1, training=settings)
-    result = execution.train(learner, task, received, Progress())
+    result = execution.train(learner, task, received, Progress(), privacy=plan and replace(plan, steps=1))
     return result.content.buffers[0], result.report
+
+
+def private_plan(federation: Federation, learner: PreparedLearner) -> PrivateTraining | None:
+    """The steps of the learner's first round; None if it adds no noise. Raises FatalError if the budget allows none."""
+    spec = federation.spec
+    if (terms := differential_privacy_of(spec.differential_privacy)) is None:
+        return None
+    rate, steps = execution.private_steps(learner, pb.Task(training=training_of(spec.training, seed=0).message()))
+    budget, rounds = Budget(terms.epsilon, terms.delta), spec.termination.max_rounds
+    try:
+        noise = terms.noise_multiplier or budget.noise_for(rate, steps, rounds, rounds)
+        budget.charged(rate, noise, steps)
+    except BudgetSpentError:
+        message = "one round would exceed the privacy budget: raise epsilon or noiseMultiplier, or train less"
+        raise FatalError(ExitCode.REFUSED, message) from None
+    return PrivateTraining(learner.description.train_examples, rate, steps, terms.clip_norm, noise)
 
 
 def same_metrics(one: Mapping[str, float], other: Mapping[str, float]) -> bool:

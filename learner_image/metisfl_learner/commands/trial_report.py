@@ -8,12 +8,15 @@ from typing import TypeVar
 
 import numpy as np
 
+from metisfl.differential_privacy.budget import Budget
 from metisfl.display.formatting import number, plural, size
+from metisfl.federation.terms import differential_privacy_of
 from metisfl.host.platforms import peak_memory
 from metisfl.spec import Federation
 from metisfl.wire.layout import Buffer, Layout
 from metisfl_learner.commands import trial
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tasks.execution import PreparedLearner
 
 T = TypeVar("T")
@@ -24,6 +27,9 @@ _MAX_TENSORS = 12
 def results(federation: Federation, context: LearnerContext) -> Iterator[str]:
     """Lines, each as soon as it is available, because loading and training may take long. Raises ReportedError."""
     layout, initial, trained = yield from _first_learner(federation, context)
+    if differential_privacy_of(federation.spec.differential_privacy) is not None:
+        yield _row("repeatable", "no: every training has new noise")
+        return
     # A new instance, because a learner may keep state between tasks, or choose its data randomly when it starts.
     again, _ = trial.trained_on_one_batch(trial.prepare(federation, context), federation.spec.training, initial)
     difference = trial.largest_difference(layout, trained, again)
@@ -43,11 +49,13 @@ def _first_learner(
     training = federation.spec.training
     learner, load_seconds = _timed(lambda: trial.prepare(federation, context))
     yield from _model(learner)
+    if (plan := trial.private_plan(federation, learner)) is not None:
+        yield from _privacy(federation, plan)
     initial = trial.initial_model(learner)
     before = trial.metrics_of(learner, initial)
-    trained, report = trial.trained_on_one_batch(learner, training, initial)
+    trained, report = trial.trained_on_one_batch(learner, training, initial, plan)
     # In the first call, the framework may compile the model.
-    _, again = trial.trained_on_one_batch(learner, training, initial)
+    _, again = trial.trained_on_one_batch(learner, training, initial, plan)
     after, evaluate_seconds = _timed(lambda: trial.metrics_of(learner, trained))
     batches = "one batch" if report.batches == 1 else f"{report.batches} batches"
     for name in before | after:
@@ -78,6 +86,20 @@ def _model(learner: PreparedLearner) -> Iterator[str]:
         yield _row("", f"and {len(tensors) - _MAX_TENSORS} more")
     down, up = sum(encoder.downloads.sizes), sum(encoder.transport.upload_sections(description.layout).sizes)
     yield _row("transfer", f"{size(down)} to the learner and {size(up)} back, each round")
+
+
+def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
+    privacy = federation.spec.differential_privacy
+    assert privacy is not None
+    budget, planned = Budget(float(privacy.epsilon), float(privacy.delta)), federation.spec.termination.max_rounds
+    rounds = min(planned, budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps))
+    lasts = f"ε {budget.epsilon:g} with δ {budget.delta:g} lasts for {rounds} of {plural(planned, 'round')}"
+    yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the examples")
+    deviation = plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size
+    noise = f"noise multiplier {plan.noise_multiplier:.3g}"
+    yield _row("", f"{noise}: each value of a mean gradient gets noise with a deviation of {deviation:.2g}")
+    if budget.delta * plan.examples >= 1:
+        yield f"warning: with {plural(plan.examples, 'example')}, delta should be well below {1 / plan.examples:.1g}"
 
 
 def _row(name: str, text: str) -> str:

@@ -15,11 +15,13 @@ FILE = "privacy.json"
 
 @dataclass(frozen=True)
 class Guarantees:
-    """`min_contributors` is 0 if it is not known."""
+    """`min_contributors` is 0 if it is not known. `epsilon` and `delta` are 0 without differential privacy."""
 
     secure_aggregation: bool = False
     identity_keys: bool = False
     min_contributors: int = 0
+    epsilon: float = 0.0
+    delta: float = 0.0
 
     def lost_in(self, offered: Guarantees) -> str | None:
         """How `offered` is weaker than these; None if it is not."""
@@ -32,6 +34,11 @@ class Guarantees:
                 f"privacy.secureAggregation.minContributors was {self.min_contributors} before, and is now "
                 f"{offered.min_contributors}"
             )
+        if self.epsilon and not offered.epsilon:
+            return "this learner trained with privacy.differentialPrivacy before, and now it is not set"
+        for name, before, now in (("epsilon", self.epsilon, offered.epsilon), ("delta", self.delta, offered.delta)):
+            if 0 < before < now:
+                return f"privacy.differentialPrivacy.{name} was {before:g} before, and is now {now:g}"
         return None
 
     @classmethod
@@ -39,7 +46,13 @@ class Guarantees:
         """No guarantees if the file does not exist. Raises FatalError if it cannot be read."""
         try:
             found = cls(**json.loads(files.decoded(file.read_bytes())))
-            return cls(bool(found.secure_aggregation), bool(found.identity_keys), int(found.min_contributors))
+            return cls(
+                bool(found.secure_aggregation),
+                bool(found.identity_keys),
+                int(found.min_contributors),
+                float(found.epsilon),
+                float(found.delta),
+            )
         except (FileNotFoundError, NotADirectoryError):
             return cls()
         except (OSError, ValueError, TypeError) as error:

@@ -105,6 +105,8 @@ def fields_of(message: Message) -> dict[str, Any]:
     """A message in protobuf's JSON form, without the lease, which is a credential."""
     fields = MessageToDict(message)
     fields.pop("leaseId", None)
+    if "privacy" in fields:
+        fields["epsilon"] = fields.pop("privacy").get("epsilon", 0.0)
     return {name: _bounded(value) for name, value in fields.items()}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
@@ -11,16 +12,20 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.wire.capabilities import IDENTITY_KEYS, Need
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
 from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.privacy.budgets import Budgets, Steps
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.rules import Rules
-from metisfl_learner.tasks.execution import PreparedLearner
+from metisfl_learner.private_training import PrivateTraining
+from metisfl_learner.tasks.execution import PreparedLearner, private_steps
 from metisfl_learner.terms import Terms
+from metisfl_learner.user_code.checks import LearnerError
 
 
 class SitePolicy:
@@ -32,13 +37,16 @@ class SitePolicy:
         state_dir: Path | None = None,
         rules: Rules | None = None,
         ledger: Ledger | None = None,
+        budgets: Budgets | None = None,
     ) -> None:
         """`identities`: this learner's identity key and those of the others, if the site has them. Without
         `state_dir`, earlier terms are remembered only until the process ends. `rules`: of the site's policy file.
-        Raises FatalError."""
+        Without `budgets`, differential privacy is refused. Raises FatalError."""
         self.rules = rules
         self.ledger = ledger or Ledger()
         self._logged_settings = ""
+        self._budgets = budgets
+        self._terms: Terms | None = None
         self._identities = identities
         self._file = None if state_dir is None else state_dir / FILE
         self._guarantees = Guarantees() if self._file is None else Guarantees.read(self._file)
@@ -65,12 +73,19 @@ class SitePolicy:
                 "this learner has an identity key, and the federation does not mask updates: set "
                 "privacy.secureAggregation in a new federation, or join without an identity key",
             )
+        if terms.differential_privacy is not None and self._budgets is None:
+            raise FatalError(
+                ExitCode.SETTINGS,
+                "privacy.differentialPrivacy is set, and METISFL_STATE_DIR is not: the learner needs a state directory "
+                "to record what it spends",
+            )
         offered = self._offered(terms)
         if loss := self._guarantees.lost_in(offered):
             consent = "" if self._file is None else f"delete {FILE} in the learner's state directory and "
             raise FatalError(ExitCode.REFUSED, f"{loss}. To accept the weaker protection, {consent}start it again")
         if offered != self._guarantees:
             self._record(offered, log)
+        self._terms = terms
 
     def accept_learner(self, prepared: PreparedLearner) -> None:
         """Raises PolicyError if this learner must not take part with its data."""
@@ -91,6 +106,32 @@ class SitePolicy:
             self._logged_settings = text
             log.info("the federation asks for training with %s", text)
         await self.ledger.record(TRAINING, taskId=task.task_id, round=task.round, **settings)
+
+    async def charge(
+        self, task: pb.Task, prepared: PreparedLearner
+    ) -> tuple[PrivateTraining, pb.PrivacySpent] | tuple[None, None]:
+        """Pay for a training that begins now. Returns its steps, and all that has been spent; nothing without
+        differential privacy, or for an aggregator, whose learners pay. Raises OutOfBudgetError and FatalError."""
+        terms, context = self._terms, prepared.context
+        if terms is None or terms.differential_privacy is None or prepared.learner.framework == AGGREGATOR:
+            return None, None
+        assert self._budgets is not None
+        rate, count = private_steps(prepared, task)
+        steps, known = Steps.of(task, rate, count), task.privacy.divergences
+        charge = await asyncio.to_thread(self._budgets.charge, terms, steps, known, context.warn)
+        noise, epsilon = charge.noise_multiplier, charge.spent.epsilon
+        context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", count, noise, epsilon)
+        await self.ledger.record(
+            "charge", taskId=task.task_id, steps=count, samplingRate=rate, noiseMultiplier=noise, epsilon=epsilon
+        )
+        examples, clip_norm = prepared.description.train_examples, terms.differential_privacy.clip_norm
+        return PrivateTraining(examples, rate, count, clip_norm, noise), charge.spent
+
+    def check_spent(self, report: pb.TrainingReport) -> None:
+        """An aggregator's group may still run on earlier terms. Raises LearnerError if it has spent too much."""
+        budget = None if self._terms is None else self._terms.differential_privacy
+        if budget is not None and report.privacy.epsilon > budget.epsilon:
+            raise LearnerError("the group has a larger privacy budget than the federation; run `metisfl join` again")
 
     async def begin_evaluation(self, task: pb.Task) -> None:
         """Count an evaluation in the ledger. Raises FatalError if it is not allowed."""
@@ -125,11 +166,15 @@ class SitePolicy:
         return Masks(required, threads, warn, self._identities)
 
     def _offered(self, terms: Terms) -> Guarantees:
+        budget = terms.differential_privacy or pb.DifferentialPrivacy()
+        noise = Guarantees(epsilon=budget.epsilon, delta=budget.delta)
         if terms.secure_aggregation is None:
-            return Guarantees()
+            return noise
         # Earlier controllers do not announce the minimum. Their rosters are checked against the recorded one.
         minimum = terms.secure_aggregation.min_contributors or self._guarantees.min_contributors
-        return Guarantees(secure_aggregation=True, identity_keys=self._identities is not None, min_contributors=minimum)
+        return replace(
+            noise, secure_aggregation=True, identity_keys=self._identities is not None, min_contributors=minimum
+        )
 
     def _record(self, guarantees: Guarantees, log: ContextLogger) -> None:
         self._guarantees = guarantees

@@ -43,6 +43,7 @@ class Rules:
             self._check_parameter(name, value)
         if not terms.evaluator:
             self._check_masks(terms.secure_aggregation)
+            self._check_budget(terms.differential_privacy)
 
     def check_examples(self, examples: int) -> None:
         """`examples`: those behind an update."""
@@ -107,3 +108,13 @@ class Rules:
                 "secureAggregation.minContributors",
                 f"the federation has {offered.min_contributors}, and must have {required.min_contributors} or more",
             )
+
+    def _check_budget(self, offered: pb.DifferentialPrivacy | None) -> None:
+        if (required := self.spec.differential_privacy) is None:
+            return
+        if offered is None:
+            raise PolicyError("differentialPrivacy", "the federation must set it, with unit Example")
+        limits = (("maxEpsilon", offered.epsilon, required.max_epsilon), ("delta", offered.delta, required.delta))
+        for name, value, limit in limits:
+            if value > float(limit):
+                raise PolicyError(f"differentialPrivacy.{name}", f"the federation has {value:g}, and may have {limit}")

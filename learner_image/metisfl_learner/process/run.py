@@ -129,6 +129,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         evaluator=terms.evaluator,
         logger=logs.logger(settings.entrypoint, learner=terms.learner_id, federation=terms.federation),
         federation_uid=terms.federation_uid,
+        private_training=terms.differential_privacy is not None,
         fixed_seeds=settings.fixed_seeds,
         timeline=Timeline(terms.earlier_uids),
         tables=TableAccess(terms.table),

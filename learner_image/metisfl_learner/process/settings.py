@@ -61,6 +61,12 @@ class Settings:
     policy: Path | None = None
     """File with the site's policy."""
 
+    budget_dir: Path | None = None
+    """Folder with the privacy budgets of the site's data sets; None if the user has no home directory."""
+
+    group_member: bool = False
+    """Whether the site's own aggregator is between this learner and the federation."""
+
     ledger: bool = True
     """Whether to record in the state directory what is sent. A learner with a policy always does."""
 
@@ -101,6 +107,8 @@ class Settings:
             identity=reader.path(Variable.IDENTITY),
             peers=reader.path(Variable.PEERS),
             policy=reader.path(Variable.POLICY),
+            budget_dir=reader.path(Variable.BUDGET_DIR) or _default_budget_dir(reader),
+            group_member=reader.flag(Variable.GROUP_MEMBER),
             ledger=reader.flag(Variable.LEDGER, default=True),
             fixed_seeds=reader.flag(Variable.FIXED_SEEDS),
             termination_log=reader.path(Variable.TERMINATION_LOG),
@@ -116,6 +124,13 @@ class Settings:
             reader.problems.append("METISFL_STATE_DIR is not set; with METISFL_POLICY it keeps the site's ledger")
         reader.check()
         return settings
+
+
+def _default_budget_dir(reader: SettingsReader) -> Path | None:
+    if (state := reader.path("XDG_STATE_HOME")) is not None and state.is_absolute():
+        return state / "metisfl" / "budgets"
+    home = reader.path("HOME")
+    return None if home is None else home / ".local" / "state" / "metisfl" / "budgets"
 
 
 def _ordinal(reader: SettingsReader) -> int | None:

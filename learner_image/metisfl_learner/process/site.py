@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.budget_file import BudgetFile
+from metisfl_learner.privacy.budgets import Budgets, SiteBudget
 from metisfl_learner.privacy.identity_files import read_identities
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.policy import SitePolicy
@@ -17,7 +19,8 @@ def site_policy(settings: Settings) -> SitePolicy:
         identities = read_identities(settings.identity, settings.peers)
     required = rules is not None
     ledger = Ledger(settings.state_dir if settings.ledger or required else None, required=required)
-    return SitePolicy(identities, settings.state_dir, rules, ledger)
+    budgets = None if settings.state_dir is None else Budgets(settings.state_dir, _site_budget(settings, rules))
+    return SitePolicy(identities, settings.state_dir, rules, ledger, budgets)
 
 
 def check_entrypoint(policy: SitePolicy, entrypoint: str) -> None:
@@ -33,10 +36,26 @@ def _rules(settings: Settings) -> Rules | None:
     if settings.policy is None:
         return None
     # Imported only here, because learners start faster without pydantic.
-    from metisfl.sites.policy import read_policy
+    from metisfl.sites.policy import PolicySpec, read_policy
     from metisfl.spec import SpecError
 
     try:
-        return Rules(read_policy(settings.policy), settings.parameters)
+        spec = read_policy(settings.policy)
     except SpecError as error:
         raise FatalError(ExitCode.SETTINGS, f"{settings.policy}: {'; '.join(error.problems)}") from error
+    if settings.group_member:
+        spec = PolicySpec(dataset=spec.dataset, differential_privacy=spec.differential_privacy)
+    return Rules(spec, settings.parameters)
+
+
+def _site_budget(settings: Settings, rules: Rules | None) -> SiteBudget | None:
+    if rules is None or (budget := rules.spec.differential_privacy) is None:
+        return None
+    assert settings.state_dir is not None
+    if rules.spec.dataset is None:
+        path = settings.state_dir / "site-budget.json"
+    elif settings.budget_dir is None:
+        raise FatalError(ExitCode.SETTINGS, "the policy names a dataset, whose budget needs METISFL_BUDGET_DIR or HOME")
+    else:
+        path = settings.budget_dir / f"{rules.spec.dataset}.json"
+    return SiteBudget(BudgetFile(path), float(budget.max_epsilon), float(budget.delta), settings.group_member)

@@ -133,8 +133,14 @@ class TaskHandlers:
         trained_from = await self._protection.describe_training(task, received.model, prepared.layout)
         if task.local_baseline:
             await self._call(running, "train", lambda: execution.train_baseline(prepared, task, received, progress))
-        result = await self._call(running, "train", lambda: execution.train(prepared, task, received, progress))
+        privacy, spent = await self._policy.charge(task, prepared)
+        result = await self._call(
+            running, "train", lambda: execution.train(prepared, task, received, progress, privacy=privacy)
+        )
         report = result.report
+        if spent is not None:
+            report.privacy.CopyFrom(spent)
+        self._policy.check_spent(report)
         running.log.info("trained %d batches of %d examples in %.2f s", report.batches, report.examples, report.seconds)
         _warn_of_undefined(running, "train()", report.undefined_metrics)
         self._policy.restrict(report, prepared.context.warn)

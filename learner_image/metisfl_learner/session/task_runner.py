@@ -46,7 +46,7 @@ from metisfl_learner.session.task_tracker import (
 )
 from metisfl_learner.session.upload_outcomes import UploadOutcomes
 from metisfl_learner.tasks.execution import PreparedLearner, Result
-from metisfl_learner.user_code.checks import DivergedError, LearnerError, RaisedError
+from metisfl_learner.user_code.checks import DivergedError, LearnerError, OutOfBudgetError, RaisedError
 from metisfl_learner.user_code.loading import explain
 from metisfl_learner.user_code.worker import Worker
 
@@ -266,6 +266,10 @@ class TaskRunner:
                 self._running = None
                 self.carry_out(self.tracker.trained(result))
             self._failures = 0
+        except OutOfBudgetError as error:
+            running.log.info("not training, because that would exceed the privacy budget: %s", error)
+            failure = pb.TaskFailure(task_id=running.task.task_id, message=str(error), budget_spent=True)
+            self._outbox.put(pb.LearnerMessage(failure=failure))
         except LearnerError as error:
             await self._fail(running, error)
         except TaskCancelled:
@@ -308,6 +312,11 @@ class TaskRunner:
         where = f"(task of round {running.task.round})"
         running.log.error("the learner's code failed: %s", error, exc_info=error.__cause__)
         message = f"{shareable_text(error, share_text=self._share_errors)} {where}"
+        if self._prepared.context.private_training and error.__cause__ is not None:
+            # The text of an exception may quote an example.
+            message = (
+                f"{type(error.origin).__name__}; with differential privacy, only the learner's log has more {where}"
+            )
         self._outbox.put(_failure(running.task.task_id, message))
         self._failures += isinstance(error, RaisedError)
         if isinstance(error, DivergedError) or (isinstance(error, RaisedError) and self._failures < MAX_FAILURES):

@@ -35,6 +35,8 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.private_training import PrivateTraining
+from metisfl_learner.tasks import private_results
 from metisfl_learner.tasks.local_baseline import LocalBaseline
 from metisfl_learner.timeline import Timeline
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
@@ -61,8 +63,8 @@ class PreparedLearner:
     without_ties: bool = False
     """Whether this federation sends tied tensors only once."""
     untrained: Weights | None = None
-    """With secure aggregation: the initial weights. They are sent in the clear, and after training most learners'
-    `initial_weights` returns the trained ones."""
+    """With secure aggregation or differential privacy: the initial weights. They are sent in the clear, and after
+    training most learners' `initial_weights` returns the trained ones."""
 
     @cached_property
     def layout(self) -> Layout:
@@ -175,7 +177,8 @@ def prepare(
             threadpoolctl.threadpool_limits(limits=context.threads)
         weights = _call("initial_weights()", learner.initial_weights)
         description = checks.describe(learner, weights, context.evaluator)
-        untrained = checks.copy_of("initial_weights()", weights) if transport.masked and not context.evaluator else None
+        protected = (transport.masked or context.private_training) and not context.evaluator
+        untrained = checks.copy_of("initial_weights()", weights) if protected else None
         if first:
             _call("a first try with a few examples", learner.check_one_batch)
         prepared = PreparedLearner(
@@ -292,14 +295,16 @@ def train(
     received: ReceivedModel,
     progress: Progress,
     clock: Callable[[], float] = time.monotonic,
+    privacy: PrivateTraining | None = None,
 ) -> Result:
     """Train a downloaded model. Raises LearnerError, or TaskCancelled if `progress` was cancelled.
 
     The time in the report only includes `Learner.train`, because protocols use it as the time per batch.
+    `privacy`: the steps that have been charged to the budget.
     """
     prepared.timeline.enter(task)
     control, model = prepared.encoder.control, received.model
-    training = _training(prepared, task, progress)
+    training = replace(_training(prepared, task, progress), privacy=privacy)
     if control is not None:
         training = replace(training, correction=control.correction(received.variate))
     started = clock()
@@ -307,6 +312,9 @@ def train(
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started)
     trained = prepared.pack("train()", outcome.weights)
+    if prepared.context.private_training:
+        private_results.check(prepared.layout, privacy, outcome, prepared.weights(model), prepared.weights(trained))
+        private_results.restrict(report, training, outcome)
     del outcome  # so that its weights need not lie beside the encoded ones
     change = None
     if control is not None:
@@ -329,12 +337,21 @@ def train_baseline(prepared: PreparedLearner, task: pb.Task, received: ReceivedM
     prepared.baseline.train(received.model, task.model_version, _training(prepared, task, progress))
 
 
+def private_steps(prepared: PreparedLearner, task: pb.Task) -> tuple[float, int]:
+    """The sampling rate and the number of steps of a training with differential privacy."""
+    training, examples = _training(prepared, task, Progress()), prepared.description.train_examples
+    return min(1.0, training.batch_size / examples), training.batch_count(examples)
+
+
 def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> TrainingTask:
     settings = TrainingSettings.of(task.training)
     batches_per_epoch = -(-prepared.description.train_examples // settings.batch_size)
     epochs = -(-settings.steps // batches_per_epoch) if settings.steps else settings.epochs
     return TrainingTask(
-        round=task.round, progress=progress, **settings.arguments(epochs=epochs, steps=settings.steps or None)
+        round=task.round,
+        progress=progress,
+        privacy_plan=task.privacy if task.HasField("privacy") else None,
+        **settings.arguments(epochs=epochs, steps=settings.steps or None),
     )
 
 

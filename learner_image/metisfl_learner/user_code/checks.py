@@ -36,6 +36,10 @@ class DivergedError(LearnerError):
     """Training resulted in unusable values, which only concerns this task."""
 
 
+class OutOfBudgetError(LearnerError):
+    """The training would exceed the federation's privacy budget."""
+
+
 @dataclass(frozen=True)
 class Description:
     """The description of a learner in its message Ready."""

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 
 from metisfl.federation.partitions import PartitionPlan, PlanError
 from metisfl.spec import KIND, Federation, SpecError, parse_federation
-from metisfl.spec.constraints import immutable_changes
+from metisfl.spec.constraints import cluster_problems, immutable_changes
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
@@ -108,6 +108,8 @@ class Reconciler:
         previous = read_status(manifest)
         try:
             federation = parse_federation(manifest)
+            if problems := cluster_problems(federation):
+                raise SpecError(problems)
         except SpecError as error:
             self._report_invalid(owner, manifest, previous, error.problems)
             raise InvalidFederationError(str(error)) from error

@@ -20,6 +20,7 @@ from metisfl.spec.status import (
     GlobalModelStatus,
     LearnersStatus,
     MetricStatus,
+    PrivacyStatus,
 )
 from metisfl_operator.reconcile.conditions import conditions, evaluators_message
 from metisfl_operator.reconcile.lifecycle import Lifecycle
@@ -47,6 +48,7 @@ def status_of(situation: Situation) -> FederationStatus:
         "current_round": previous.current_round,
         "metrics": previous.metrics,
         "global_model": previous.global_model,
+        "privacy": previous.privacy,
         "start_time": previous.start_time,
         "completion_time": previous.completion_time,
     }
@@ -109,6 +111,7 @@ def _figures(document: FederationDocument, target: str | None) -> dict[str, Any]
         "metrics": _metrics(document.metrics, target),
         "global_model": model
         and GlobalModelStatus(version=model.version, sha256=model.sha256, location=model.location),
+        "privacy": document.privacy and PrivacyStatus(epsilon=decimal_text(document.privacy.epsilon)),
         "start_time": document.start_time and document.start_time.replace(microsecond=0),
         "completion_time": document.completion_time and document.completion_time.replace(microsecond=0),
     }

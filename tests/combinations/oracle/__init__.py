@@ -6,7 +6,7 @@ and quorum allow. Everything else is computed. Each check raises AssertionError.
 
 from __future__ import annotations
 
-from tests.combinations.oracle import learner_state, masks, metrics, participation, versions
+from tests.combinations.oracle import learner_state, masks, metrics, participation, privacy, versions
 from tests.combinations.oracle.record import Record
 
 CHECKS = (
@@ -22,6 +22,8 @@ CHECKS = (
     metrics.check_best_version,
     metrics.check_training_metrics,
     masks.check_uploads,
+    privacy.check_epsilon,
+    privacy.check_ledgers,
     learner_state.check_control_variates,
     learner_state.check_personal_tensors,
     learner_state.check_baselines,

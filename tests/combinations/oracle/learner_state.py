@@ -30,7 +30,7 @@ def check_control_variates(record: Record) -> None:
             (training,) = part.trainings
             correction = c - variates.get(part.member, 0.0)
             assert_close(training.correction, correction, 1e-5, f"the correction of {part.member} in round {version}")
-            step = model.batches(plan, part.member) * LEARNING_RATE
+            step = part.trainings[0].batches * LEARNING_RATE
             variates[part.member] = np.subtract(training.received, training.trained) / step - correction
 
 

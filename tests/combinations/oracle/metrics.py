@@ -73,7 +73,7 @@ def check_training_metrics(record: Record) -> None:
             for part in {part.member: part for part in parts}.values()
             for name in (training.learner for training in part.trainings)
         )
-        assert_same(found[version], expected, f"round {version}")
+        assert_same(found[version], {} if plan.has("noise") else expected, f"round {version}")
 
 
 def means(reports: Iterable[tuple[int, Metrics]]) -> Metrics:

@@ -43,7 +43,7 @@ def check_versions(record: Record) -> None:
                 base=record.received(part.base),
                 change=_uploaded(plan, part.member, _change(record, part), residuals),
                 examples=part.examples,
-                batches=sum(model.batches(plan, training.learner) for training in part.trainings),
+                batches=sum(training.batches for training in part.trainings),
                 staleness=version - 1 - part.base,
             )
             for part in parts

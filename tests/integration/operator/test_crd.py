@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from metisfl.spec import SpecError, parse_federation
+from metisfl.spec.constraints import cluster_problems
 
 COLLECTION = "/apis/metisfl.dev/v1alpha1/namespaces/default/federations"
 DRY_RUN = f"{COLLECTION}?dryRun=All"
@@ -71,7 +72,14 @@ def table(*columns: dict[str, Any], **fields: Any) -> dict[str, Any]:
     return changed("spec.table", {"columns": [{"name": "age", "min": "0", "max": "120"}, *columns], **fields})
 
 
+def private(settings: dict[str, Any] | None = None, **spec: Any) -> dict[str, Any]:
+    privacy = {"differentialPrivacy": {"epsilon": "3", **(settings or {})}}
+    return {**MINIMAL, "spec": {**MINIMAL["spec"], "learnerGroups": [group(storage={})], "privacy": privacy, **spec}}
+
+
 VALID = {
+    "differential privacy": private(),
+    "differential privacy without rounds": private({"noiseMultiplier": "1"}, protocol={"type": "Asynchronous"}),
     "a table": table({"name": "y"}, {"name": "s", "type": "Category", "values": ["I"]}, target="y", scaling="Range"),
     "minimal": MINIMAL,
     "aggregators": aggregated(group={"replicas": 100}),
@@ -356,6 +364,9 @@ INVALID = {
 
 # Rules across fields, which API servers judge from 1.25 on.
 INVALID_BY_RULE = {
+    "differential privacy with delta 1": private({"delta": "1"}),
+    "differential privacy with unknown steps": private(protocol={"type": "SemiSynchronous"}),
+    "differential privacy with a baseline": private(evaluation={"localBaseline": True}),
     "a table with a category without values": table({"name": "stage", "type": "Category"}),
     "a table with a number with values": table({"name": "stage", "values": ["I"]}),
     "a table without its target": table(target="relapse"),
@@ -639,6 +650,14 @@ def test_a_server_with_cel_says_which_rule_is_broken(judging_server: Any) -> Non
     said = refusal(judging_server, INVALID_BY_RULE["both bounds"])
     assert "spec.termination.targetMetric" in said
     assert "set exactly one of atLeast and atMost" in said
+
+
+def test_differential_privacy_needs_storage_only_in_pods(judging_server: Any) -> None:
+    document = private(learnerGroups=[group()])
+    (problem,) = cluster_problems(parse_federation(document))
+    assert "requires storage in each learner group" in problem
+    assert "requires storage in each learner group" in refusal(judging_server, document)
+    assert not cluster_problems(parse_federation(private()))
 
 
 def test_partitions_cannot_change(judging_server: Any) -> None:

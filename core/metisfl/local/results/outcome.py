@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
-from metisfl.api import BestVersion, WarningDocument
+from metisfl.api import BestVersion, PrivacyDocument, WarningDocument
 from metisfl.display.formatting import best_text, duration, evaluators_name, number, plural
 from metisfl.display.warnings import warning_lines
 from metisfl.local.folder.run_folder import RunFolder
@@ -58,6 +58,7 @@ class Outcome:
     interrupted: bool = False
     failed_process: FailedProcess | None = None
     warnings: Sequence[WarningDocument] = ()
+    privacy: PrivacyDocument | None = None
 
     @property
     def exit_code(self) -> int:
@@ -80,6 +81,7 @@ class Outcome:
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
+            **({"privacy": self.privacy.model_dump(by_alias=True)} if self.privacy else {}),
             "warnings": [warning.model_dump(by_alias=True) for warning in self.warnings],
         }
 
@@ -104,6 +106,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         of_version = "" if version is None else f" (version {version})"
         kind = {True: ", pooled", False: ", mean over sites", None: ""}[outcome.pooled.get(name)]
         lines.append(f"  {name:<{max(width, 8)}} {number(value)}{of_version}{kind}")
+    lines += [f"  privacy  {outcome.privacy}"] if outcome.privacy else []
     paths = {
         "model": (outcome.model, f" (version {outcome.model_version})" if outcome.best else ""),
         "best": (outcome.best_model, f" ({best_text(outcome.best)})" if outcome.best else ""),

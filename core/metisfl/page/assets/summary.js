@@ -86,6 +86,10 @@ function showFigures(state) {
     const { metric: name, source, value, version } = federation.best;
     figures.push({ label: `best ${source === "Evaluators" ? "evaluators' " : ""}${name}`, value: number(value), remark: `version ${version}` });
   }
+  if (federation.privacy) {
+    const { epsilon, budget, delta, unit } = federation.privacy;
+    figures.push({ label: "privacy spent", value: `ε ${epsilon.toPrecision(3)}`, remark: `of ${budget} per ${unit.toLowerCase()}, δ ${delta}` });
+  }
   if (!final && !run && !absent) {
     const problems = members.filter((learner) => !isHealthy(learner)).length;
     const connected = [...learners.values()].filter((learner) => learner.connected).length;

@@ -41,6 +41,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """MaskingKeys.identity."""
     CAPABILITY_ATTACHMENTS: _Capability.ValueType  # 6
     """Task.download and Task.granted."""
+    CAPABILITY_PRIVATE_TRAINING: _Capability.ValueType  # 30
+    """JoinResponse.differential_privacy."""
     CAPABILITY_TABLES: _Capability.ValueType  # 8
     """JoinResponse.table."""
 
@@ -62,6 +64,8 @@ CAPABILITY_IDENTITY_KEYS: Capability.ValueType  # 5
 """MaskingKeys.identity."""
 CAPABILITY_ATTACHMENTS: Capability.ValueType  # 6
 """Task.download and Task.granted."""
+CAPABILITY_PRIVATE_TRAINING: Capability.ValueType  # 30
+"""JoinResponse.differential_privacy."""
 CAPABILITY_TABLES: Capability.ValueType  # 8
 """JoinResponse.table."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
@@ -347,6 +351,7 @@ class JoinResponse(_message.Message):
     EARLIER_UIDS_FIELD_NUMBER: _builtins.int
     ALL_TRAINABLE_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
+    DIFFERENTIAL_PRIVACY_FIELD_NUMBER: _builtins.int
     TABLE_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
@@ -393,6 +398,10 @@ class JoinResponse(_message.Message):
     def earlier_uids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The federations whose history this one continues, from an archive or their volume. Newest first."""
 
+    @_builtins.property
+    def differential_privacy(self) -> Global___DifferentialPrivacy:
+        """Set if learners must train with differential privacy for each example."""
+
     def __init__(
         self,
         *,
@@ -414,15 +423,103 @@ class JoinResponse(_message.Message):
         earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
         all_trainable: _builtins.bool = ...,
         group_settings: _builtins.str = ...,
+        differential_privacy: Global___DifferentialPrivacy | None = ...,
         table: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["differential_privacy", b"differential_privacy", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___JoinResponse: _TypeAlias = JoinResponse  # noqa: Y015
+
+@_typing.final
+class DifferentialPrivacy(_message.Message):
+    """The budget of each learner in this federation."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPSILON_FIELD_NUMBER: _builtins.int
+    DELTA_FIELD_NUMBER: _builtins.int
+    CLIP_NORM_FIELD_NUMBER: _builtins.int
+    NOISE_MULTIPLIER_FIELD_NUMBER: _builtins.int
+    epsilon: _builtins.float
+    delta: _builtins.float
+    clip_norm: _builtins.float
+    """Maximum L2 norm of one example's gradient."""
+    noise_multiplier: _builtins.float
+    """0 means that the learner computes it, so that the budget lasts for PrivacyPlan.rounds."""
+    def __init__(
+        self,
+        *,
+        epsilon: _builtins.float = ...,
+        delta: _builtins.float = ...,
+        clip_norm: _builtins.float = ...,
+        noise_multiplier: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clip_norm", b"clip_norm", "delta", b"delta", "epsilon", b"epsilon", "noise_multiplier", b"noise_multiplier"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DifferentialPrivacy: _TypeAlias = DifferentialPrivacy  # noqa: Y015
+
+@_typing.final
+class PrivacyPlan(_message.Message):
+    """What a learner needs to know of the whole run to plan its budget."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROUNDS_FIELD_NUMBER: _builtins.int
+    DIVERGENCES_FIELD_NUMBER: _builtins.int
+    rounds: _builtins.int
+    """The number of the last planned round."""
+    @_builtins.property
+    def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """As in PrivacySpent. A learner without a record of this federation begins with these, for example after a restore."""
+
+    def __init__(
+        self,
+        *,
+        rounds: _builtins.int = ...,
+        divergences: _abc.Iterable[_builtins.float] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "rounds", b"rounds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PrivacyPlan: _TypeAlias = PrivacyPlan  # noqa: Y015
+
+@_typing.final
+class PrivacySpent(_message.Message):
+    """The privacy loss of all trainings so far, also of those whose results were not used."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    EPSILON_FIELD_NUMBER: _builtins.int
+    DIVERGENCES_FIELD_NUMBER: _builtins.int
+    epsilon: _builtins.float
+    @_builtins.property
+    def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """One for each order in metisfl.differential_privacy.accountant."""
+
+    def __init__(
+        self,
+        *,
+        epsilon: _builtins.float = ...,
+        divergences: _abc.Iterable[_builtins.float] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "epsilon", b"epsilon"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PrivacySpent: _TypeAlias = PrivacySpent  # noqa: Y015
 
 @_typing.final
 class SecureAggregation(_message.Message):
@@ -989,17 +1086,21 @@ class TaskFailure(_message.Message):
 
     TASK_ID_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
+    BUDGET_SPENT_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     message: _builtins.str
+    budget_spent: _builtins.bool
+    """The training has not begun, because it would exceed the privacy budget."""
     def __init__(
         self,
         *,
         task_id: _builtins.str = ...,
         message: _builtins.str = ...,
+        budget_spent: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["message", b"message", "task_id", b"task_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["budget_spent", b"budget_spent", "message", b"message", "task_id", b"task_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1026,6 +1127,7 @@ class Task(_message.Message):
     MASKING_FIELD_NUMBER: _builtins.int
     DOWNLOAD_FIELD_NUMBER: _builtins.int
     GRANTED_FIELD_NUMBER: _builtins.int
+    PRIVACY_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     kind: Global___TaskKind.ValueType
     round: _builtins.int
@@ -1066,6 +1168,10 @@ class Task(_message.Message):
     def download(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """TRAIN: all messages of the model's download, each a serialised DownloadResponse. Only small models are attached."""
 
+    @_builtins.property
+    def privacy(self) -> Global___PrivacyPlan:
+        """TRAIN, with differential privacy."""
+
     def __init__(
         self,
         *,
@@ -1086,10 +1192,11 @@ class Task(_message.Message):
         masking: Global___MaskingStep | None = ...,
         download: _abc.Iterable[_builtins.bytes] | None = ...,
         granted: _builtins.bool = ...,
+        privacy: Global___PrivacyPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["masking", b"masking", "training", b"training"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["masking", b"masking", "privacy", b"privacy", "training", b"training"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "reason", b"reason", "round", b"round", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "without_ties", b"without_ties"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["continues", b"continues", "counted", b"counted", "deadline_seconds", b"deadline_seconds", "download", b"download", "evaluate", b"evaluate", "frozen_sha256", b"frozen_sha256", "granted", b"granted", "kind", b"kind", "local_baseline", b"local_baseline", "masking", b"masking", "model_version", b"model_version", "privacy", b"privacy", "reason", b"reason", "round", b"round", "task_id", b"task_id", "training", b"training", "uncommitted", b"uncommitted", "without_ties", b"without_ties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1283,6 +1390,7 @@ class TrainingReport(_message.Message):
     UNDEFINED_METRICS_FIELD_NUMBER: _builtins.int
     METRICS_FOR_MEANS_FIELD_NUMBER: _builtins.int
     EVALUATION_FIELD_NUMBER: _builtins.int
+    PRIVACY_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
     batches: _builtins.int
     epochs: _builtins.float
@@ -1305,6 +1413,10 @@ class TrainingReport(_message.Message):
     def evaluation(self) -> Global___Evaluation:
         """The task's evaluation, if it has one. The Tasks stream has sent it too, but an upload can overtake that."""
 
+    @_builtins.property
+    def privacy(self) -> Global___PrivacySpent:
+        """With differential privacy."""
+
     def __init__(
         self,
         *,
@@ -1316,10 +1428,11 @@ class TrainingReport(_message.Message):
         undefined_metrics: _abc.Iterable[_builtins.str] | None = ...,
         metrics_for_means: _abc.Iterable[_model_pb2.Metric] | None = ...,
         evaluation: Global___Evaluation | None = ...,
+        privacy: Global___PrivacySpent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "privacy", b"privacy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

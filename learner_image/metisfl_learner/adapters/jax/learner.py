@@ -13,6 +13,7 @@ from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
 from metisfl_learner.adapters.jax.loss import Loss
 from metisfl_learner.adapters.jax.pooling import Pooling
+from metisfl_learner.adapters.jax.private_steps import PrivateSteps
 from metisfl_learner.adapters.jax.steps import Optimizer, Settings, Steps, TrainState, has_schedule
 from metisfl_learner.adapters.jax.weights import STATE, Tree, load_model, load_tree, named_arrays, reseeded, weights_of
 from metisfl_learner.adapters.kept_arrays import KeptArrays
@@ -49,7 +50,7 @@ class JaxLearner(Learner):
     """
 
     framework = "jax"
-    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
+    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES, Capability.PRIVATE_TRAINING)
 
     def __init__(
         self,
@@ -78,6 +79,7 @@ class JaxLearner(Learner):
         self._steps = Steps(self._params, Loss(loss), optimizer)
         # Compiled once for all rounds, and once more for a last batch that is smaller.
         self._step = jax.jit(self._steps.step)
+        self._private_steps = PrivateSteps(self._steps, self._train)
         self._kept = KeptArrays(context) if keep_optimizer else None
         self._batch_size: int | None = None
 
@@ -106,6 +108,9 @@ class JaxLearner(Learner):
         )
         means = ExampleMeans()
         for number, rows in enumerate(task.batches(self.train_examples)):
+            if task.privacy is not None:
+                current = self._private_steps.step(current, rows, settings, task.privacy)
+                continue
             current, loss = self._step(current, take(self._train, rows), number, settings)
             # A sum in half precision would soon stop growing.
             means.add({"train_loss": loss.astype(np.promote_types(loss.dtype, np.float32))}, len(rows))
@@ -134,6 +139,8 @@ class JaxLearner(Learner):
         """This computes only shapes."""
         start = self._steps.start(self._params, self._state, 0.0)
         jax.eval_shape(self._steps.step, start, take(self._train, slice(2)), 0, Settings(jax.random.key(0), 0.0))
+        if self.context.private_training and self._state is not None:
+            self._private_steps.check(start)
         if self._kept is None and has_schedule(start.optimizer_state):
             warn_of_restarting_schedule(self.context)
         if isinstance(self._params, Mapping) and "batch_stats" in self._params:

@@ -76,7 +76,7 @@ def reseeded(state: Tree, seed: int) -> Tree:
         if not _is_key(leaf):
             return leaf
         if leaf.dtype == np.uint32 or not leaf.ndim:
-            return jax.random.fold_in(leaf, np.uint32(seed))
+            return jax.random.fold_in(leaf, jax.numpy.uint32(seed))
         return jax.vmap(fold)(leaf)
 
     return jax.tree.map(fold, state)

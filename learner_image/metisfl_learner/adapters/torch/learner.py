@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 import torch
@@ -19,6 +19,7 @@ from metisfl_learner.adapters.torch.batches import Collate, Examples, batch_size
 from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
+from metisfl_learner.adapters.torch.example_gradients import ExampleGradients
 from metisfl_learner.adapters.torch.kept_state import KeptState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of
@@ -32,11 +33,13 @@ from metisfl_learner.adapters.torch.precision import (
     needs_float32,
     without_float16,
 )
+from metisfl_learner.adapters.torch.private_gradients import PrivateGradients, Sampled
 from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
 from metisfl_learner.adapters.torch.sending import Send
 from metisfl_learner.adapters.torch.steps import Steps
-from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.learner import Capability, Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.private_training import PrivateTraining
 
 _TRIAL_RATE = 0.01
 """A learning rate for the optimiser of the check before the first task, which takes no step."""
@@ -68,6 +71,7 @@ class TorchLearner(ModuleLearner):
     """
 
     framework = "torch"
+    supports = (*ModuleLearner.supports, Capability.PRIVATE_TRAINING)
 
     def __init__(
         self,
@@ -112,6 +116,7 @@ class TorchLearner(ModuleLearner):
             optimizer = _sgd
         self._optimizer = optimizer
         self._micro_batch_size = micro_batch_size
+        self._sampled = partial(Sampled, train, self._train.dataset, collate)
         if hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
             context.warn(
                 "LightningHooksIgnored",
@@ -136,8 +141,11 @@ class TorchLearner(ModuleLearner):
             if self._kept is not None:
                 self._kept.restore(optimizer)
             steps = Steps(optimizer, parameters, self._terms(parameters, task), scaler, self._max_grad_norm)
-            for batch in self._batches(batches, optimizer, task):
-                steps.take(self._losses(batch))
+            if task.privacy is None:
+                for batch in self._batches(batches, optimizer, task):
+                    steps.take(self._losses(batch))
+            else:
+                self._take_private_steps(steps, optimizer, task, task.privacy)
             if self._kept is not None:
                 self._kept.keep(optimizer)
         return TrainingResult(
@@ -249,6 +257,8 @@ class TorchLearner(ModuleLearner):
         optimizer = self._optimizer(parameters, _TRIAL_RATE)
         if self._lr_schedule is not None:
             self._lr_schedule.scheduler_after(1, optimizer)
+        if self.context.private_training:
+            _ = self._private_gradients  # raises now what it refuses
         for loss in self._losses(self._train.first()):
             loss.value.backward()
         for parameter in parameters:
@@ -283,6 +293,30 @@ class TorchLearner(ModuleLearner):
                 "differ from those of whole batches. To avoid that, raise micro_batch_size or freeze these layers",
             )
         return without_single_examples(batches)
+
+    def _take_private_steps(self, steps: Steps, optimizer: Any, task: TrainingTask, privacy: PrivateTraining) -> None:
+        samples: Iterator[Any] = task.batches(self.train_examples)
+        if self._lr_schedule is not None:
+            samples = self._lr_schedule.over(samples, optimizer, task, -(-self.train_examples // task.batch_size))
+        with self._private_gradients.training():
+            for indices in samples:
+                steps.take_with(self._private_gradients.noisy_mean(indices.tolist(), privacy))
+
+    @cached_property
+    def _private_gradients(self) -> PrivateGradients:
+        if self._loss_scale is not None:
+            raise ValueError(
+                "the loss scale of float16 depends on the examples, which differential privacy does not allow: use "
+                "mixed_precision=torch.bfloat16 or None, with a model in that dtype or in float32"
+            )
+        gradients = ExampleGradients(
+            self.model,
+            self._trainable_parameters(),
+            self._forward,
+            lambda outputs, targets: self._loss(outputs, targets).value,
+            self._autocast,
+        )
+        return PrivateGradients(gradients, self._sampled(), self._micro_batch_size, self.context.warn)
 
     def _losses(self, batch: Any) -> Iterator[Mean]:
         """The losses of a batch's parts."""

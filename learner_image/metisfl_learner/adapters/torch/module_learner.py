@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -25,7 +25,7 @@ from metisfl_learner.learner import Array, Capability, Evaluation, Learner, Lear
 class ModuleLearner(Learner):
     """A learner around a torch module, without loops for training and evaluation. See TorchLearner for arguments."""
 
-    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
+    supports: ClassVar[Collection[Capability]] = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
 
     def __init__(
         self,

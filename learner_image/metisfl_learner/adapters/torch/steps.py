@@ -49,6 +49,14 @@ class Steps:
             self._scaler.update()
         self.taken += 1
 
+    def take_with(self, gradients: Iterable[Tensor]) -> None:
+        """Take a step with these gradients of the parameters."""
+        for parameter, gradient in zip(self._parameters, gradients, strict=True):
+            parameter.grad = gradient
+        self._change_gradients()
+        self._optimizer.step()
+        self.taken += 1
+
     def _accumulate(self, losses: Iterable[Mean]) -> None:
         """Only one part is in memory at a time, and its weight is known only after its forward pass. The gradients are
         therefore a running mean."""

@@ -1,0 +1,54 @@
+"""The record of the privacy that a federation has spent. It only grows, and archives and claims carry it."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from metisfl.differential_privacy.accountant import Divergences, as_divergences
+
+
+@dataclass(frozen=True)
+class Spent:
+    """If learners spend their own budgets, each number is the largest of any learner."""
+
+    epsilon: float = 0.0
+    divergences: Divergences = field(default_factory=as_divergences)
+
+    def covers(self, other: Spent) -> bool:
+        return self.epsilon >= other.epsilon and bool((self.divergences >= other.divergences).all())
+
+    def at_least(self, other: Spent) -> Spent:
+        return Spent(max(self.epsilon, other.epsilon), np.maximum(self.divergences, other.divergences))
+
+
+class PrivacyTable:
+    """The table `privacy_spent`."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._database = database
+
+    def newest(self) -> Spent:
+        """Raises ValueError if the row is damaged."""
+        row = self._database.execute("SELECT epsilon, divergences FROM privacy_spent ORDER BY version DESC").fetchone()
+        return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))))
+
+    def epsilons(self) -> Mapping[int, float]:
+        """For each version, the ε that had been spent when it was committed; empty without differential privacy."""
+        rows = self._database.execute(
+            "SELECT version, (SELECT epsilon FROM privacy_spent WHERE version <= versions.version "
+            "ORDER BY version DESC LIMIT 1) FROM versions"
+        )
+        return {version: epsilon for version, epsilon in rows if epsilon is not None}
+
+    def write(self, spent: Spent) -> None:
+        """For the version that is committed next."""
+        self._database.execute(
+            "INSERT OR REPLACE INTO privacy_spent (version, epsilon, divergences) "
+            "SELECT coalesce(max(version), 0) + 1, ?, ? FROM versions",
+            (spent.epsilon, json.dumps(spent.divergences.tolist())),
+        )

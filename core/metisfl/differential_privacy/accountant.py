@@ -1,0 +1,68 @@
+"""The Rényi accountant for the Gaussian mechanism on Poisson samples (Mironov et al. 2019, arXiv 1908.10530).
+
+A step includes each unit with probability `rate`, and adds noise with `noise` times the largest norm of a unit as its
+standard deviation. The privacy loss of steps is one Rényi divergence for each of `ORDERS`. Losses add up.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+Divergences: TypeAlias = NDArray[np.float64]
+"""One for each of ORDERS."""
+
+ORDERS = np.array([*(1 + tenth / 10 for tenth in range(1, 100)), *range(12, 64), 80, 96, 128, 192, 256, 384, 512, 1024])
+"""Those of Opacus, and higher ones for small budgets. Files and messages depend on them, so they must not change."""
+
+MIN_NOISE = 0.1
+"""Below this, steps are accounted as if every unit were in each, which is an upper bound."""
+
+_TAIL = 12.0
+"""Standard deviations beyond which the integrand is negligible."""
+
+
+@lru_cache(maxsize=4096)
+def step_divergence(rate: float, noise: float, order: float) -> float:
+    """The divergence of one step: log E[(1 − q + q · exp((2z − 1) / 2σ²))^α] / (α − 1), with z ~ N(0, σ²)."""
+    if rate >= 1 or noise < MIN_NOISE:
+        return order / (2 * noise**2)
+    # The integrand is analytic, so the trapezoidal rule is exact to rounding with this spacing.
+    points = np.arange(-_TAIL, order / noise + _TAIL, min(noise, 1.0) / 2)
+    log_density = -(points**2) / 2
+    log_ratio = np.logaddexp(math.log1p(-rate), math.log(rate) + points / noise - 1 / (2 * noise**2))
+    return max(0.0, (_log_sum(log_density + order * log_ratio) - _log_sum(log_density)) / (order - 1))
+
+
+def divergences(rate: float, noise: float, steps: int) -> Divergences:
+    """`rate`: above 0 and at most 1. `noise`: the noise multiplier, above 0."""
+    return steps * np.array([step_divergence(rate, noise, order) for order in ORDERS.tolist()])
+
+
+def offsets(delta: float) -> Divergences:
+    """What is added to a divergence to get ε (Balle et al. 2020, arXiv 1905.09982, theorem 21)."""
+    added: Divergences = np.log1p(-1 / ORDERS) - (math.log(delta) + np.log(ORDERS)) / (ORDERS - 1)
+    return added
+
+
+def epsilon_of(spent: Divergences, delta: float) -> float:
+    """The smallest ε for which these divergences give (ε, δ)-differential privacy."""
+    return max(0.0, float(np.min(spent + offsets(delta)))) if spent.any() else 0.0
+
+
+def as_divergences(values: Sequence[float] = ()) -> Divergences:
+    """Divergences from a file or a message; zeros if there are none. Raises ValueError."""
+    found = np.array(values, np.float64) if len(values) else np.zeros_like(ORDERS)
+    if found.shape != ORDERS.shape or not (np.isfinite(found) & (found >= 0)).all():
+        raise ValueError(f"a privacy loss must be {len(ORDERS)} finite numbers that are not negative")
+    return found
+
+
+def _log_sum(logarithms: NDArray[np.float64]) -> float:
+    largest = float(logarithms.max())
+    return largest + math.log(np.exp(logarithms - largest).sum())

@@ -1,0 +1,95 @@
+"""A privacy budget: what is left of it, and the noise with which it lasts. Pure.
+
+The controller may choose each training after it has seen the earlier ones. The guarantee holds for such choices if the
+budget is enforced at one order, which is fixed before anything is released (Feldman and Zrnic 2021, arXiv 2008.11193).
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.differential_privacy.accountant import (
+    MIN_NOISE,
+    ORDERS,
+    Divergences,
+    as_divergences,
+    divergences,
+    epsilon_of,
+    offsets,
+    step_divergence,
+)
+
+MAX_NOISE = 1e5
+
+MIN_SHARE = 0.25
+"""A round spends at least this part of its even share of the budget, which means about twice the noise. Spreading a
+small rest over many rounds would add so much noise that they undo the training."""
+
+_MARGIN = 1e-7
+"""Calibration leaves this part of the budget for rounding errors."""
+
+
+class BudgetSpentError(Exception):
+    """More steps would exceed the budget."""
+
+
+@dataclass(frozen=True)
+class Budget:
+    epsilon: float
+    delta: float
+    spent: Divergences = field(default_factory=as_divergences)
+    order: float | None = None
+    """The one of ORDERS at which the budget is enforced. The first charge chooses it."""
+
+    @property
+    def spent_epsilon(self) -> float:
+        return epsilon_of(self.spent, self.delta)
+
+    def noise_for(self, rate: float, steps: int, rounds_left: int, rounds: int) -> float:
+        """The least noise multiplier with which the rest lasts for `rounds_left` of the planned `rounds`, each of
+        `steps` steps, or for as many as MIN_SHARE allows. Raises BudgetSpentError if that is none."""
+        capacity = self._capacity
+        usable = (capacity > self.spent) & self._enforced
+        left = (capacity - self.spent)[usable]
+        affordable = math.floor(np.max(left / capacity[usable], initial=0) * rounds / MIN_SHARE)
+        if not affordable:
+            raise BudgetSpentError
+        per_step = left * (1 - _MARGIN) / (steps * min(rounds_left, affordable))
+        limits = list(zip(ORDERS[usable].tolist(), per_step.tolist(), strict=True))
+        low, high = MIN_NOISE, MAX_NOISE
+        while high / low > 1 + _MARGIN:
+            middle = math.sqrt(low * high)
+            if fitting := [(order, limit) for order, limit in limits if step_divergence(rate, middle, order) <= limit]:
+                high, limits = middle, fitting  # the other orders cannot fit with less noise
+            else:
+                low = middle
+        return high
+
+    def charged(self, rate: float, noise: float, steps: int) -> Budget:
+        """The budget after these steps. Raises BudgetSpentError if they would exceed it."""
+        cost = divergences(rate, noise, steps)
+        fits = (self.spent + cost <= self._capacity) & self._enforced
+        if not fits.any():
+            raise BudgetSpentError
+        best = np.argmax(self._repetitions(cost)[fits])
+        return replace(self, spent=self.spent + cost, order=float(ORDERS[fits][best]))
+
+    def trainings(self, rate: float, noise: float, steps: int) -> int:
+        """How many trainings of these steps the rest lasts for."""
+        return math.floor(np.max(self._repetitions(divergences(rate, noise, steps))[self._enforced], initial=0))
+
+    def _repetitions(self, cost: Divergences) -> Divergences:
+        return (self._capacity - self.spent) / np.maximum(cost, 1e-30)
+
+    @property
+    def _capacity(self) -> Divergences:
+        return self.epsilon - offsets(self.delta)
+
+    @property
+    def _enforced(self) -> NDArray[np.bool_]:
+        """For each order, whether the budget may be enforced at it."""
+        return np.isin(ORDERS, ORDERS if self.order is None else self.order)

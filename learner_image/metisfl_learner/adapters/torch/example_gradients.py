@@ -1,0 +1,174 @@
+"""The gradient of each example's own loss, for differential privacy.
+
+The reference is to give the model one example at a time, which is right for every model and loss. Opacus computes a
+whole batch at once, but only for models that keep their examples apart along the first axis. It is used if it gives the
+reference's gradients for a few examples.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+import torch
+from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.batches import mapped
+from metisfl_learner.adapters.torch.losses import scores_of
+
+Gradients: TypeAlias = list[Tensor]
+"""For each parameter, a tensor of shape (examples, *its shape)."""
+
+Loss: TypeAlias = Callable[[Any, Any], Tensor]
+"""From outputs and targets to their mean loss."""
+
+Losses: TypeAlias = Callable[[Loss, Any, Any], Tensor]
+"""From a loss, and the outputs and targets of a batch, to the loss of each example."""
+
+_TOLERANCE = 1e-3
+_TOLERANCE_16_BITS = 0.05
+
+
+def _vectorised(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+    return torch.vmap(lambda scores, target: loss(scores[None], target[None]))(scores_of(outputs), targets)
+
+
+def _next_tokens(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+    """For causal language models, whose own loss is a mean over the tokens of the whole batch."""
+    return _in_turn(loss, scores_of(outputs)[:, :-1], targets[:, 1:])
+
+
+def _in_turn(loss: Loss, outputs: Any, targets: Any) -> Tensor:
+    def row(values: Any, index: int) -> Any:
+        return mapped(lambda value: value[index : index + 1], values)
+
+    scores = scores_of(outputs)
+    return torch.stack([loss(row(scores, index), row(targets, index)) for index in range(len(targets))])
+
+
+@dataclass(frozen=True)
+class ExampleGradients:
+    """`forward`: from a batch to the outputs and the targets. `autocast`: the context for it and for `loss`."""
+
+    model: nn.Module
+    parameters: Sequence[nn.Parameter]
+    forward: Callable[[Any], tuple[Any, Any]]
+    loss: Loss
+    autocast: Callable[[], AbstractContextManager[Any]]
+
+    def of_one(self, batch: Any) -> Gradients:
+        """For a batch of one example."""
+        with self.autocast():
+            loss = self.loss(*self.forward(batch))
+        self._backward(loss)
+        return [(torch.zeros_like(p) if p.grad is None else p.grad.to_dense())[None] for p in self.parameters]
+
+    def of_batch(self, batch: Any, examples: int, losses: Losses) -> Gradients:
+        """Only within `hooks`."""
+        for parameter in self.parameters:
+            parameter.grad_sample = None
+        with self.autocast():
+            each = losses(self.loss, *self.forward(batch))
+        self._backward(each.sum())
+        gradients = [
+            p.new_zeros(examples, *p.shape) if p.grad_sample is None else p.grad_sample for p in self.parameters
+        ]
+        if any(len(gradient) != examples for gradient in gradients):
+            raise ValueError("the first axis of a layer's input is not that of the examples")
+        return gradients
+
+    @contextmanager
+    def hooks(self) -> Iterator[None]:
+        """Let Opacus observe the model, whose tensors keep their names."""
+        from opacus.grad_sample import GradSampleHooks
+
+        # The hooks do not allow changing a layer's output in place.
+        in_place = [module for module in self.model.modules() if getattr(module, "inplace", False) is True]
+        attributes = [(module, set(vars(module))) for module in self.model.modules()]
+        # In two steps, because a constructor that fails at some layer leaves hooks in those before it.
+        observer = GradSampleHooks.__new__(GradSampleHooks)
+        try:
+            observer.__init__(self.model, loss_reduction="sum", strict=False)
+            for module in in_place:
+                module.inplace = False
+            with warnings.catch_warnings():
+                warnings.filterwarnings("ignore", "Full backward hook is firing")
+                yield
+        finally:
+            observer.cleanup()
+            for module in in_place:
+                module.inplace = True
+            for module, before in attributes:  # Opacus leaves these behind if a pass fails
+                for name in {"activations", "max_batch_len"} - before:
+                    vars(module).pop(name, None)
+
+    def batched_losses(self, batch: Any, singles: Sequence[Any]) -> Losses | None:
+        """The argument of `of_batch` with which it is right; None if there is none. `singles`: the examples of `batch`,
+        each as a batch. The model must be in the mode for training, and stays as it is."""
+        with _perturbed(self.parameters):
+            with _without_dropout(self.model):
+                expected = [torch.cat(parts) for parts in zip(*map(self.of_one, singles), strict=True)]
+            for losses in (_vectorised, _next_tokens, _in_turn):
+                try:
+                    with self.hooks():
+                        with _without_dropout(self.model):
+                            found = self.of_batch(batch, len(singles), losses)
+                        if self._agree(found, expected) and self._keeps_apart(batch, len(singles), losses):
+                            return losses
+                except Exception:  # noqa: BLE001 - models and losses can fail in any way with hooks or vmap
+                    continue
+        return None
+
+    def _keeps_apart(self, batch: Any, examples: int, losses: Losses) -> bool:
+        """Whether the first example's gradient is independent of the others in the mode for training, too."""
+        copies = mapped(lambda value: value[[0] * examples] if isinstance(value, Tensor) else value, batch)
+        firsts = []
+        for each in (batch, copies):
+            torch.manual_seed(0)
+            firsts.append([gradient[:1] for gradient in self.of_batch(each, examples, losses)])
+        return self._agree(*firsts)
+
+    def _agree(self, found: Gradients, expected: Gradients) -> bool:
+        with self.autocast():
+            narrow = torch.is_autocast_enabled(expected[0].device.type)
+        narrow |= any(parameter.element_size() < 4 for parameter in self.model.parameters())
+        tolerance = _TOLERANCE_16_BITS if narrow else _TOLERANCE
+        norms = [float(each.float().norm()) for each in expected]
+        # Some gradients are zero except for rounding, such as that of the bias of attention's keys.
+        limits = (tolerance * max(norm, 0.01 * max(norms)) for norm in norms)
+        errors = (float((a.float() - b.float()).norm()) for a, b in zip(found, expected, strict=True))
+        return max(norms) > 0 and all(error <= limit for error, limit in zip(errors, limits, strict=True))
+
+    def _backward(self, loss: Tensor) -> None:
+        for parameter in self.parameters:
+            parameter.grad = None
+        loss.backward()
+
+
+@contextmanager
+def _perturbed(parameters: Iterable[nn.Parameter]) -> Iterator[None]:
+    """Layers that begin at zero, as LoRA's do, would hide the gradients of the layers before them."""
+    before = [(parameter, parameter.data) for parameter in parameters]
+    try:
+        for parameter, value in before:
+            parameter.data = value + 0.02 * torch.randn_like(value)
+        yield
+    finally:
+        for parameter, value in before:
+            parameter.data, parameter.grad = value, None
+
+
+@contextmanager
+def _without_dropout(model: nn.Module) -> Iterator[None]:
+    """The mode for evaluation, except in layers with trainable parameters: Opacus ignores those in that mode."""
+    before = [(module, module.training) for module in model.modules()]
+    try:
+        for module, training in before:
+            module.training = training and any(p.requires_grad for p in module.parameters(recurse=False))
+        yield
+    finally:
+        for module, training in before:
+            module.training = training

@@ -1,0 +1,140 @@
+"""Charges each training to the federation's privacy budget and to the site's, before it begins. Nothing is refunded."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import reduce
+from pathlib import Path
+
+import numpy as np
+
+from metisfl.differential_privacy.accountant import Divergences, as_divergences, divergences
+from metisfl.differential_privacy.budget import Budget, BudgetSpentError
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.privacy.budget_file import Account, BudgetFile
+from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.terms import Terms
+from metisfl_learner.user_code.checks import OutOfBudgetError
+
+FILE = "privacy-budget.json"
+"""In the learner's state directory: what it has spent in each federation."""
+
+_NOTICEABLE = 1.1
+"""A warning says if the site's budget raises the noise by more than this factor."""
+
+
+@dataclass(frozen=True)
+class Steps:
+    """A training, and its place in the plan: it is in the first of `rounds_left`, of `rounds` in all."""
+
+    rate: float
+    count: int
+    rounds_left: int
+    rounds: int
+
+    @classmethod
+    def of(cls, task: pb.Task, rate: float, count: int) -> Steps:
+        rounds = max(task.privacy.rounds, task.round, 1)
+        return cls(rate, count, rounds - max(task.round, 1) + 1, rounds)
+
+    def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
+        """Raises BudgetSpentError."""
+        return terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
+
+
+@dataclass(frozen=True)
+class Charge:
+    noise_multiplier: float
+    spent: pb.PrivacySpent
+    """In this federation, with this training."""
+
+
+@dataclass(frozen=True)
+class SiteBudget:
+    """The budget in a site's policy, for all federations together. Federations add up. Learners behind the site's own
+    aggregator, its `members`, have different examples, so the one that has spent most counts."""
+
+    file: BudgetFile
+    epsilon: float
+    delta: float
+    members: bool = False
+
+    def charge(self, terms: Terms, steps: Steps, least_noise: float) -> float:
+        """Returns the noise multiplier, which this budget may raise. Raises FatalError."""
+        assert terms.differential_privacy is not None
+        uid, member = terms.federation_uid, terms.learner_id if self.members else ""
+        with self.file.locked() as accounts:
+            own = _largest(each.divergences for each in accounts if (each.federation, each.member) == (uid, member))
+            others = _total([each for each in accounts if each.federation != uid])
+            budget = Budget(self.epsilon, self.delta, own + others, accounts[0].order if accounts else None)
+            try:
+                noise = max(least_noise, steps.noise(budget, terms.differential_privacy))
+                after = budget.charged(steps.rate, noise, steps.count)
+            except BudgetSpentError:
+                raise PolicyError("differentialPrivacy.maxEpsilon", "the site's privacy budget is spent") from None
+            assert after.order is not None
+            self.file.save(Account(uid, member, after.order, own + divergences(steps.rate, noise, steps.count)))
+        return noise
+
+
+class Budgets:
+    """The budgets of one learner. Raises FatalError if a file is damaged."""
+
+    def __init__(self, state_dir: Path, site: SiteBudget | None = None) -> None:
+        self._file = BudgetFile(state_dir / FILE)
+        self._site = site
+        self._file.read()
+        if site is not None:
+            site.file.read()
+
+    def charge(self, terms: Terms, steps: Steps, known: Sequence[float], warn: Warn) -> Charge:
+        """Blocks until the charge is on disk. `known`: what the controller says was spent, see `pb.PrivacyPlan`.
+
+        Raises OutOfBudgetError if the federation's budget does not allow the steps, and FatalError if the site's does
+        not or if a file cannot be used.
+        """
+        assert terms.differential_privacy is not None
+        with self._file.locked() as accounts:
+            budget = _federation_budget(terms, accounts, known)
+            try:
+                noise = planned = steps.noise(budget, terms.differential_privacy)
+                after = budget.charged(steps.rate, planned, steps.count)
+            except BudgetSpentError:
+                raise OutOfBudgetError(f"ε {budget.spent_epsilon:.3g} of {budget.epsilon:g} has been spent") from None
+            if self._site is not None:
+                noise = self._site.charge(terms, steps, planned)
+                after = budget.charged(steps.rate, noise, steps.count)
+            assert after.order is not None
+            self._file.save(Account(terms.federation_uid, "", after.order, after.spent))
+        if noise > _NOTICEABLE * planned:
+            warn("NoiseRaised", "the rest of the site's own privacy budget needs more noise than the federation's")
+        return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent))
+
+
+def _federation_budget(terms: Terms, accounts: Sequence[Account], known: Sequence[float]) -> Budget:
+    """A federation that continues others begins with what they have spent."""
+    assert terms.differential_privacy is not None
+    epsilon, delta = terms.differential_privacy.epsilon, terms.differential_privacy.delta
+    for account in accounts:
+        if account.federation == terms.federation_uid:
+            return Budget(epsilon, delta, account.divergences, account.order)
+    try:
+        inherited = [each.divergences for each in accounts if each.federation in terms.earlier_uids]
+        return Budget(epsilon, delta, _largest([as_divergences(known), *inherited]))
+    except ValueError as error:
+        raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error
+
+
+def _largest(losses: Iterable[Divergences]) -> Divergences:
+    return reduce(np.maximum, losses, as_divergences())
+
+
+def _total(accounts: Iterable[Account]) -> Divergences:
+    by_federation = defaultdict(list)
+    for account in accounts:
+        by_federation[account.federation].append(account.divergences)
+    return sum(map(_largest, by_federation.values()), as_divergences())

@@ -1,0 +1,41 @@
+"""Makes sure that the result of a training with differential privacy contains nothing that the noise does not cover."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.layout import Layout, is_float
+from metisfl_learner.learner import TrainingResult, TrainingTask, Weights
+from metisfl_learner.private_training import PrivateTraining
+from metisfl_learner.user_code.checks import LearnerError
+
+
+def check(
+    layout: Layout, privacy: PrivateTraining | None, result: TrainingResult, received: Weights, trained: Weights
+) -> None:
+    """`privacy` is None for an aggregator, whose learners make these checks. Raises LearnerError."""
+    if privacy is None:
+        if result.privacy_spent is None:
+            raise LearnerError("the group has trained without differential privacy; run `metisfl join` again")
+        return
+    changed = [each for each in layout.tensors if not np.array_equal(received[each.name], trained[each.name])]
+    for tensor in changed:
+        if not (tensor.trainable and is_float(trained[tensor.name].dtype)):
+            raise LearnerError(f"train() changed '{tensor.name}', which is not trainable and therefore has no noise")
+    # Tied tensors may be listed under several names.
+    if not privacy.was_followed(max((trained[tensor.name].size for tensor in changed), default=0)):
+        raise LearnerError(
+            "train() did not add task.privacy.noise() in each of task.batches(), so its result has no differential "
+            "privacy and is not sent; if the class overrides train(), it must call the adapter's"
+        )
+
+
+def restrict(report: pb.TrainingReport, task: TrainingTask, result: TrainingResult) -> None:
+    """Leave only figures that do not depend on the values of the examples."""
+    del report.metrics[:], report.undefined_metrics[:]
+    if (privacy := task.privacy) is not None:
+        report.examples, report.batches = privacy.examples, privacy.steps
+        report.epochs = task.passes(privacy.examples)
+    elif result.privacy_spent is not None:
+        report.privacy.CopyFrom(result.privacy_spent)

@@ -1,0 +1,106 @@
+"""Differential privacy with Transformers and JAX."""
+
+from dataclasses import replace
+
+import jax
+import numpy as np
+import optax
+import pytest
+import torch
+from peft import LoraConfig, get_peft_model
+
+from metisfl_learner.adapters.jax import JaxLearner
+from metisfl_learner.adapters.transformers import TransformersLearner
+from tests.frameworks.test_transformers import classifier, language_model, texts
+from tests.private_training import check_noise, step
+
+RANDOM = np.random.default_rng(0)
+X, Y = RANDOM.normal(size=(70, 600)).astype(np.float32), RANDOM.integers(0, 3, 70)
+
+
+@pytest.fixture
+def context(make_context):
+    return replace(make_context(), private_training=True)
+
+
+@pytest.mark.filterwarnings("ignore:fan_in_fan_out")
+@pytest.mark.parametrize(
+    ("base", "layers", "columns", "batched"),
+    [
+        (language_model, ["c_attn"], {}, True),
+        (classifier, ["query", "value"], {"labels": 1}, True),
+        (language_model, None, {}, None),
+    ],
+)
+def test_transformers_clip_the_gradient_of_each_text(context, base, layers, columns, batched):
+    def model():
+        made = base()
+        for module in made.modules():
+            if isinstance(module, torch.nn.Dropout):
+                module.p = 0.0
+        return (
+            made
+            if layers is None
+            else get_peft_model(made, LoraConfig(r=2, target_modules=layers, init_lora_weights=False))
+        )
+
+    train = texts(6, **columns)
+    reference, expected = model(), 0.0
+    parameters = [p for p in reference.parameters() if p.requires_grad]
+    for text in train:
+        loss = reference(**{name: torch.tensor([value]) for name, value in text.items()}).loss
+        flat = torch.cat([each.ravel() for each in torch.autograd.grad(loss, parameters)]).double().numpy()
+        expected += flat * min(1, 0.01 / np.linalg.norm(flat))
+    learner = TransformersLearner(
+        context, model(), {"train": train, "test": train}, optimizer=torch.optim.SGD, keep_optimizer=False
+    )
+    learner.check_one_batch()
+    assert step(learner, clip=0.01)[: len(expected)] == pytest.approx(expected, abs=2e-6)
+    assert batched in (None, learner._private_gradients.is_batched)
+
+
+def test_dropout_does_not_keep_opacus_from_being_used(context):
+    model = get_peft_model(classifier(), LoraConfig(task_type="SEQ_CLS", r=2, lora_dropout=0.1))
+    learner = TransformersLearner(context, model, texts(20, labels=1))
+    learner.check_one_batch()
+    assert learner._private_gradients.is_batched
+    assert step(learner, noise=1, rate=0.3, steps=3).all()
+
+
+def cross_entropy(params, x, y):
+    return optax.softmax_cross_entropy_with_integer_labels(x @ params["w"], y).mean()
+
+
+def linear(context, x=X, y=Y):
+    learner = JaxLearner(context, {"w": np.zeros((600, 3), np.float32)}, cross_entropy, optax.sgd, (x, y), (x, y))
+    learner.check_one_batch()
+    return learner
+
+
+def test_jax_clips_each_example_and_ignores_one_that_is_not_finite(context):
+    gradients = (X[:, :, None] * (1 / 3 - np.eye(3)[Y])[:, None, :]).reshape(len(X), -1)
+    expected = np.minimum(1, 20 / np.linalg.norm(gradients, axis=1)) @ gradients
+    assert step(linear(context), clip=20) == pytest.approx(expected, abs=1e-3)
+    for value, most in ((np.nan, 1e-2), (1e6, 20.01)):
+        more = linear(context, np.vstack([X, np.full((1, 600), value, np.float32)]), np.append(Y, 0))
+        assert np.linalg.norm(step(more, clip=20) - expected) <= most
+
+
+def test_jax_adds_noise(context):
+    check_noise(linear(context))
+
+
+@pytest.mark.parametrize("changes", [False, True])
+def test_jax_allows_random_keys_in_the_state_and_refuses_running_statistics(context, changes):
+    def loss(params, state, x, y):
+        kept = jax.random.bernoulli(state["key"], 0.9, x.shape)
+        return cross_entropy(params, x * kept, y), state | ({"mean": x.mean()} if changes else {})
+
+    state = {"key": jax.random.key(0), "mean": np.float32(0)}
+    learner = JaxLearner(context, {"w": np.zeros((600, 3), np.float32)}, loss, optax.sgd, (X, Y), (X, Y), state=state)
+    if changes:
+        with pytest.raises(ValueError, match="the loss changes `state`"):
+            learner.check_one_batch()
+    else:
+        learner.check_one_batch()
+        assert step(learner).any()

@@ -1,0 +1,157 @@
+"""TorchLearner with differential privacy."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+from scipy import stats
+from torch import nn
+from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
+
+from metisfl.differential_privacy.budget import Budget
+from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.private_training import PrivateTraining
+from tests.private_training import check_noise, step
+from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, network, task
+
+
+@pytest.fixture
+def private(make_context):
+    def make(model, train=(INPUTS, LABELS), **options):
+        learner = TorchLearner(replace(make_context(), private_training=True), model, train, None, **options)
+        learner.check_one_batch()
+        return learner
+
+    return make
+
+
+class Centred(nn.Module):
+    """Mixes the examples of a batch, always or only in training."""
+
+    def __init__(self, always):
+        super().__init__()
+        self.always = always
+
+    def forward(self, x):
+        return x - 0.5 * x.mean(dim=0) if self.always or self.training else x
+
+
+def layers(*middle):
+    torch.manual_seed(5)
+    return nn.Sequential(nn.Linear(4, 6), *middle, nn.Linear(6, 3))
+
+
+def mixed_up(examples):
+    x, y = torch.utils.data.default_collate(examples)
+    return x + x.flip(0), y
+
+
+def by_hand(model, x, y, loss, clip):
+    total = 0.0
+    for row, label in zip(x, y, strict=True):
+        gradients = torch.autograd.grad(loss(model(row[None]), label[None]), list(model.parameters()))
+        flat = np.concatenate([gradient.double().numpy().ravel() for gradient in gradients])
+        total += flat * min(1, clip / np.linalg.norm(flat))
+    return total
+
+
+WEIGHTED = nn.CrossEntropyLoss(weight=torch.tensor([100.0, 1, 1]))
+
+
+@pytest.mark.parametrize(
+    ("model", "options", "batched"),
+    [
+        (network, {}, True),
+        (network, {"loss": WEIGHTED, "micro_batch_size": 4}, True),
+        (lambda: layers(nn.ReLU(inplace=True), nn.LayerNorm(6)), {}, True),
+        (lambda: layers(Centred(always=True)), {}, False),
+        (lambda: layers(Centred(always=False)), {}, False),
+    ],
+)
+def test_the_sum_is_that_of_single_examples_so_each_moves_it_by_at_most_the_norm(private, model, options, batched):
+    learner = private(model(), **options)
+    whole = step(learner, clip=0.7)
+    assert learner._private_gradients.is_batched == batched
+    assert whole == pytest.approx(
+        by_hand(model(), INPUTS, LABELS, options.get("loss", nn.CrossEntropyLoss()), 0.7), abs=1e-4
+    )
+    extreme = torch.cat([INPUTS, torch.full((1, 4), 1e4)]), torch.cat([LABELS, torch.tensor([0])])
+    assert np.linalg.norm(step(private(model(), extreme, **options), clip=0.7) - whole) <= 0.7001
+
+
+def test_a_collate_function_cannot_mix_examples(private):
+    loader = DataLoader(TensorDataset(INPUTS, LABELS), batch_size=5, shuffle=True, collate_fn=mixed_up)
+    expected = by_hand(network(), 2 * INPUTS, LABELS, nn.CrossEntropyLoss(), 1)
+    assert step(private(network(), loader)) == pytest.approx(expected, abs=1e-4)
+
+
+def test_an_example_whose_gradient_is_not_finite_counts_as_zero(private):
+    broken = torch.cat([INPUTS, torch.full((1, 4), torch.nan)]), torch.cat([LABELS, torch.tensor([0])])
+    assert step(private(network(), broken)) == pytest.approx(step(private(network())), abs=1e-4)
+
+
+def test_noise_has_its_deviation_and_is_new_also_with_fixed_seeds(private):
+    check_noise(private(nn.Sequential(nn.Linear(4, 500), nn.Linear(500, 3))))
+
+
+def test_personal_layers_get_noise_too(private):
+    learner = private(nn.Sequential(nn.Linear(4, 500), nn.Linear(500, 3)), send=["1.weight", "1.bias"])
+    before = learner.model[0].weight.detach().clone()
+    step(learner, noise=23)
+    assert float((learner.model[0].weight.detach() - before).std()) == pytest.approx(1, rel=0.15)
+
+
+def test_batches_are_secret_poisson_samples_and_are_drawn_once():
+    private_task = task(steps=2000, privacy=PrivateTraining(50, 0.1, 2000, 1, 1))
+    sizes = [len(batch) for batch in private_task.batches(50)]
+    assert (np.mean(sizes), np.var(sizes)) == (pytest.approx(5, abs=0.35), pytest.approx(4.5, abs=1))
+    assert sizes[:50] != [len(batch) for batch in PrivateTraining(50, 0.1, 50, 1, 1).batches(50)]
+    with pytest.raises(ValueError, match="only be drawn once"):
+        next(private_task.batches(50))
+
+
+@pytest.mark.parametrize(
+    ("middle", "options", "reason"),
+    [
+        (nn.BatchNorm1d(6), {}, "BatchNorm mixes"),
+        (nn.BatchNorm1d(6).requires_grad_(False), {}, "BatchNorm mixes"),
+        (nn.BatchNorm1d(6, affine=False), {}, "BatchNorm mixes"),
+        (nn.BatchNorm1d(6, track_running_stats=False).eval(), {}, "BatchNorm mixes"),
+        (
+            nn.Sequential(nn.Unflatten(1, (2, 3)), nn.InstanceNorm1d(2, track_running_stats=True), nn.Flatten()),
+            {},
+            "changes the buffer",
+        ),
+        (nn.ReLU(), {"mixed_precision": torch.float16}, "loss scale"),
+        (
+            nn.ReLU(),
+            {"train": DataLoader(TensorDataset(INPUTS, LABELS), 4, sampler=WeightedRandomSampler([1] * 23, 23))},
+            "sampler of its own",
+        ),
+    ],
+)
+def test_what_the_noise_would_not_cover_is_refused_before_the_first_task(private, middle, options, reason):
+    with pytest.raises(ValueError, match=reason):
+        private(layers(middle), **options)
+
+
+def test_frozen_batch_norm_is_allowed(private):
+    assert step(private(layers(nn.BatchNorm1d(6).eval()))).any()
+
+
+def audited_epsilon(private, noise):
+    """A lower bound on ε, with a confidence of 1 − 10⁻⁶, from guessing which planted examples were trained on (Steinke
+    et al. 2023, arXiv 2305.08846). Each has a feature of its own, and a gradient above the norm."""
+    planted = 600
+    included = np.random.default_rng(0).random(planted) < 0.5
+    examples = torch.eye(planted)[included] * 100, torch.ones(included.sum(), 1)
+    model = nn.Linear(planted, 1, bias=False)
+    order = np.argsort(step(private(model, examples, loss=lambda out, y: (out * y).mean()), noise=noise))
+    right = int(included[order[-200:]].sum() + (~included[order[:200]]).sum())
+    accuracy = stats.beta.ppf(1e-6, right, 400 - right + 1)
+    return np.log(accuracy / (1 - accuracy))
+
+
+def test_an_audit_stays_below_epsilon_and_exceeds_it_without_noise(private):
+    assert audited_epsilon(private, Budget(3, 1e-5).noise_for(1, 1, 1, 1)) < 3 < audited_epsilon(private, 0)

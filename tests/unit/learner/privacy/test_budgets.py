@@ -1,0 +1,126 @@
+"""A learner's budgets hold over kills, other federations and damaged files."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import count
+from unittest.mock import Mock
+
+import pytest
+
+from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.policy import PolicySpec
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.budget_file import BudgetFile
+from metisfl_learner.privacy.budgets import FILE, Budgets, SiteBudget, Steps
+from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.user_code.checks import OutOfBudgetError
+from tests.unit.learner.privacy.test_policy import LOG, terms
+
+STEPS = Steps(rate=0.1, count=10, rounds_left=1, rounds=1)
+NOISE = 1.5
+AFFORDABLE = max(n for n in range(1, 20) if epsilon_of(divergences(0.1, NOISE, 10 * n), 1e-5) <= 3)
+
+
+def private(uid="first", epsilon=3, noise=NOISE, delta=1e-5, **fields):
+    budget = pb.DifferentialPrivacy(epsilon=epsilon, delta=delta, clip_norm=1, noise_multiplier=noise)
+    return terms(federation_uid=uid, differential_privacy=budget, **fields)
+
+
+def site(folder, **options):
+    return SiteBudget(BudgetFile(folder / "tumours.json"), 3, 1e-5, **options)
+
+
+def trainings(folder, offered, site=None, most=100, known=()):
+    """How many are allowed, each by a new process."""
+    for done in range(most):
+        try:
+            Budgets(folder, site).charge(offered, STEPS, known, Mock())
+        except (OutOfBudgetError, PolicyError):
+            return done
+    return most
+
+
+def test_each_federation_has_a_budget_and_one_that_continues_another_inherits_its_loss(tmp_path):
+    assert AFFORDABLE > 3
+    assert trainings(tmp_path, private(), most=2) == 2
+    assert trainings(tmp_path, private("restored", earlier_uids=["first"])) == AFFORDABLE - 2
+    assert trainings(tmp_path, private("new volume"), known=divergences(0.1, NOISE, 30)) == AFFORDABLE - 3
+    assert trainings(tmp_path, private("unrelated")) == AFFORDABLE
+
+
+def test_a_data_set_has_one_budget_whatever_the_controller_calls_federation_and_learner(tmp_path):
+    def join(number):
+        offered = private(f"uid-{number % 2}", learner_id=f"site-{number}")
+        return trainings(tmp_path / str(number), offered, site(tmp_path))
+
+    with ThreadPoolExecutor(4) as pool:
+        assert sum(pool.map(join, range(4))) == AFFORDABLE
+
+
+def test_learners_behind_the_sites_aggregator_spend_side_by_side(tmp_path):
+    shared = site(tmp_path, members=True)
+    assert [trainings(tmp_path / name, private(learner_id=name), shared, most=3) for name in "ab"] == [3, 3]
+    assert trainings(tmp_path / "c", private("second"), site(tmp_path)) == AFFORDABLE - 3
+
+
+def test_a_smaller_rest_of_the_sites_budget_raises_the_noise_with_a_warning(tmp_path):
+    budgets, warn = Budgets(tmp_path, site(tmp_path)), Mock()
+    first = budgets.charge(private(noise=0), Steps(0.1, 100, 2, 2), (), warn)
+    assert not warn.called
+    second = budgets.charge(private("second", noise=0), Steps(0.1, 100, 2, 2), (), warn)
+    assert second.noise_multiplier > 1.2 * first.noise_multiplier
+    assert warn.call_args.args[0] == "NoiseRaised"
+
+
+def test_a_kill_at_any_write_never_loses_a_charge(tmp_path, monkeypatch):
+    class Killed(BaseException):
+        pass
+
+    def killing(function, calls, fatal):
+        def call(*arguments):
+            if next(calls) == fatal:
+                raise Killed
+            return function(*arguments)
+
+        return call
+
+    for fatal in range(8):
+        folder, calls, released = tmp_path / str(fatal), count(), 0
+        with monkeypatch.context() as patch, suppress(Killed):
+            for name in ("fsync", "replace"):
+                patch.setattr(os, name, killing(getattr(os, name), calls, fatal))
+            released = trainings(folder, private(), site(folder), most=1)
+        assert AFFORDABLE - 1 <= released + trainings(folder, private(), site(folder)) <= AFFORDABLE
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [lambda _: b"", lambda old: old[:-9], lambda old: old.replace(b"first", b"other"), lambda _: b'{"accounts": []}'],
+)
+def test_a_damaged_file_stops_training(tmp_path, damage):
+    running = Budgets(tmp_path)
+    running.charge(private(), STEPS, (), Mock())
+    (tmp_path / FILE).write_bytes(damage((tmp_path / FILE).read_bytes()))
+    for attempt in (lambda: Budgets(tmp_path), lambda: running.charge(private(), STEPS, (), Mock())):
+        with pytest.raises(FatalError, match="Nothing is trained without"):
+            attempt()
+
+
+@pytest.mark.parametrize(
+    ("offered", "problem"),
+    [(terms(), "now it is not set"), (private(epsilon=4), "epsilon was 3"), (private(delta=0.1), "delta was 1e-05")],
+)
+def test_weaker_noise_is_refused_by_the_record_and_by_a_policy(tmp_path, offered, problem):
+    SitePolicy(None, tmp_path, budgets=Budgets(tmp_path)).accept(private(), LOG)
+    with pytest.raises(FatalError, match=problem):
+        SitePolicy(None, tmp_path, budgets=Budgets(tmp_path)).accept(offered, LOG)
+    with pytest.raises(PolicyError, match=r"spec\.differentialPrivacy"):
+        Rules(PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3"}})).check_terms(offered)
+
+
+def test_a_learner_without_a_state_directory_refuses():
+    with pytest.raises(FatalError, match="METISFL_STATE_DIR"):
+        SitePolicy().accept(private(), LOG)
