@@ -52,4 +52,5 @@ def test_factors_have_every_value_of_the_spec() -> None:
     assert set(FACTORS["optimizer"]) - {"no"} == set(ServerOptimizerType) - {"None"}
     enums = {"rule": AggregationRule, "codec": CodecName, "selection": SelectionType, "weighting": Weighting}
     for factor, enum in enums.items():
-        assert set(FACTORS[factor]) == set(enum)
+        # The oracle reads the participants from the history, and those of Poisson are secret.
+        assert set(FACTORS[factor]) == set(enum) - {SelectionType.POISSON}

@@ -23,6 +23,7 @@ from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.kernels.runtime import OPENMP, Compiling
 from metisfl_controller.aggregation.kernels.schedule import Kernel
+from metisfl_controller.aggregation.noisy import effective_aggregation
 from metisfl_controller.aggregation.registry import kernels_of, usual_kernels
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
@@ -119,6 +120,7 @@ class Conductor:
             clock,
             log,
             required_capabilities(federation.spec),
+            hides_activity=federation.spec.hides_participants,
             no_aggregators=why_no_aggregators(federation.spec),
         )
         self.validator = UploadValidator(
@@ -151,7 +153,7 @@ class Conductor:
             update_writer=self.update_writer,
             compile_for=self._compile_for,
         )
-        self.summation = summation_of(federation.spec, self._versions, self.connections, self._background)
+        self.summation = summation_of(federation.spec, self._versions, self.connections, self._background, self.privacy)
         self.delivery = Delivery(
             lambda: self.configuration.federation, uid, self.committed, open_destination, metrics, log
         )
@@ -160,14 +162,23 @@ class Conductor:
         """The run has ended, but it only becomes Complete after its model has been copied to spec.output and its
         metrics to spec.tracking, or if that takes too long."""
         number = incarnation(committed.incarnation, clock())
-        self.machine = Machine(plan or Plan.of(federation.spec, configuration.plan.room), uid, number, resumed, clock())
+        self.machine = Machine(
+            plan or Plan.of(federation.spec, configuration.plan.room),
+            uid,
+            number,
+            resumed,
+            clock(),
+            self.privacy.plan_round,
+        )
         self.requests = RoundRequests(
             requested, self.machine, self._versions, self._handle, self._background, clock, log
         )
 
     def _rule_of(self, encoding: Encoding) -> Rule:
         spec = self.federation.spec
-        context = RuleContext(spec.aggregation, encoding, self.committed.allocate, self.committed.store.directory)
+        context = RuleContext(
+            effective_aggregation(spec), encoding, self.committed.allocate, self.committed.store.directory
+        )
         rule = self.summation.rule_of(context)
         # Versions of this protocol are a mixture with the previous version, so that one is needed.
         rule.needs_base |= spec.protocol.type is ProtocolType.ASYNCHRONOUS
@@ -217,7 +228,7 @@ class Conductor:
     async def _compile_for(self, layout: Layout) -> None:
         """Prepare all kernels that rounds with this layout need."""
         spec = self.federation.spec
-        await self._compile(kernels_of(spec.aggregation, self.transport, layout, spec.total_learners))
+        await self._compile(kernels_of(effective_aggregation(spec), self.transport, layout, spec.total_learners))
         self._log.info("kernels are ready", extra={"parameters": layout.parameters})
 
     async def _compile(self, kernels: Iterable[Kernel]) -> None:
@@ -461,7 +472,8 @@ class Conductor:
         state = FederationState.COMPLETE if command.complete else FederationState.FAILED
         self._versions.abandon()
         published, message = await self.committed.publishable(command.published, command.message)
-        if not command.complete and (causes := self.registry.causes(message)):
+        names_learners = not command.complete and not self.federation.spec.hides_participants
+        if names_learners and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
         outcome = Outcome(state, command.reason, message, self.clock(), published)
         if command.complete:

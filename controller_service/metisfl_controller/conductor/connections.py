@@ -62,6 +62,8 @@ class Connections:
     activities: Activities = field(default_factory=Activities)
     no_aggregators: str | None = None
     """Why learners cannot be aggregators."""
+    hides_activity: bool = False
+    """Learners that train are shown as idle, because who takes part in a round is secret."""
     declared: tuple[Layout, UnsentTensors] | None = None
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
@@ -135,6 +137,8 @@ class Connections:
 
     def heartbeat(self, learner: Learner, beat: pb.Heartbeat) -> None:
         """A learner reports its activity. If its code does not respond, it counts as lost until it does."""
+        if self.hides_activity and not learner.evaluator:
+            return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
         learner.progress = min(1.0, max(0.0, beat.progress))
         before, learner.unresponsive = learner.unresponsive, self._is_unresponsive(learner, beat)

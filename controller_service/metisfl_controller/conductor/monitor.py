@@ -39,6 +39,7 @@ class Monitor:
         self._warnings = committed.warnings
         self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         self._is_group = spec.parent is not None
+        self._hides_participants = spec.hides_participants
 
     def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning]) -> None:
         """Warnings that a learner has sent. Malformed ones are ignored."""
@@ -46,6 +47,8 @@ class Monitor:
             if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
                 continue
             subject = f"{learner}/{warning.member}" if warning.member else learner
+            if self._hides_participants and warning.round:
+                subject = ""
             if not warning.withdrawn:
                 message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
                 rounds = warning.rounds if warning.member else None
@@ -68,9 +71,8 @@ class Monitor:
                 return
         # The learner supplies the id of a failed task, which may name a version that does not exist.
         latest = self._committed.latest
-        self._warnings.add(
-            reason, message, learner=task.learner, round=min(number, latest.version + 1 if latest else 0)
-        )
+        learner = "" if self._hides_participants and task.kind is Kind.TRAIN else task.learner
+        self._warnings.add(reason, message, learner=learner, round=min(number, latest.version + 1 if latest else 0))
 
     def after_initial_model(self, spec: FederationSpec, layout: Layout) -> None:
         """Warns of tied tensors that are sent twice, unless every value is aggregated on its own."""

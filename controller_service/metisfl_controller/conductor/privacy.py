@@ -2,18 +2,32 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from metisfl.api import PrivacyDocument
 from metisfl.differential_privacy.accountant import as_divergences
+from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.privacy import Spent
 
 
+@dataclass(frozen=True)
+class PlannedRound:
+    """A round with unit Learner. `after`: the budget when it has been charged."""
+
+    noise_multiplier: float
+    expected_participants: float
+    after: Budget
+
+
 class PrivacyAccount:
-    """Does nothing without `spec`. With unit Example, learners enforce their own budgets and report what they spent."""
+    """Does nothing without `spec`. With unit Example, learners enforce their own budgets and report what they spent.
+    With unit Learner, the budget is enforced here."""
 
     def __init__(
         self,
@@ -26,6 +40,7 @@ class PrivacyAccount:
         self._committed = committed
         self._metrics = metrics
         self._background = background
+        self._planned: PlannedRound | None = None
         self._saving = False
         self.spent = committed.store.spent_before
         if spec is not None:
@@ -59,18 +74,41 @@ class PrivacyAccount:
     def reported(self, report: pb.TrainingReport) -> None:
         """A whole update has arrived, whether or not it counts. The store writes in order, so the loss is on disk
         before a version or a masked sum that contains the update."""
-        if self.at_learners:
-            self.record(Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences)))
-
-    def record(self, spent: Spent) -> None:
-        assert self._spec is not None
-        if self.spent.covers(spent):
+        if not self.at_learners:
             return
-        self.spent = self.spent.at_least(spent)
-        self._metrics.privacy(self.spent.epsilon, float(self._spec.epsilon))
-        if not self._saving:
-            self._saving = True
-            self._background.start(self._committed.in_store(self._save))
+        spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences))
+        if not self.spent.covers(spent):
+            self._set(self.spent.at_least(spent))
+            if not self._saving:
+                self._saving = True
+                self._background.start(self._committed.in_store(self._save))
+
+    def plan_round(self, plan: Plan, version: int) -> bool:
+        """Whether the budget allows a round from this version. With unit Learner, this decides on its noise."""
+        if self._spec is None or plan.sampling_rate is None:
+            return True
+        rate, population = plan.sampling_rate, sum((plan.group_sizes or {}).values())
+        budget = Budget(float(self._spec.epsilon), float(self._spec.delta), self.spent.divergences, self.spent.order)
+        try:
+            fixed = float(self._spec.noise_multiplier or 0)
+            noise = fixed or budget.noise_for(rate, 1, plan.max_rounds - version, plan.max_rounds)
+            self._planned = PlannedRound(noise, rate * population, budget.charged(rate, noise, 1))
+        except BudgetSpentError:
+            return False
+        return True
+
+    async def charge_round(self) -> PlannedRound:
+        """Returns the round that was planned last, when its cost is on disk. Raises StateError."""
+        planned, self._planned = self._planned, None
+        assert planned is not None
+        self._set(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
+        await self._committed.in_store(self._save)
+        return planned
+
+    def _set(self, spent: Spent) -> None:
+        assert self._spec is not None
+        self.spent = spent
+        self._metrics.privacy(spent.epsilon, float(self._spec.epsilon))
 
     def _save(self) -> None:
         # Reset first, so that a later change is either in this write or in another one.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
 from metisfl.api.warnings import WarningReason
@@ -285,6 +285,8 @@ class Versions:
             lost=command.lost,
             tasks=tuple(map(str, command.tasks)),
         )
+        if command.secret:
+            record = replace(record, contributed={}, tasks=(), bytes_received=0, bytes_sent=0)
         await self.committed.commit_round(stored, record, state, keep)
         for task in command.tasks:
             self.metrics.update_staleness.observe(command.number - 1 - task.base_version)

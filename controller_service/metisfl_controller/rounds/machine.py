@@ -14,7 +14,7 @@ protocol of the federation, and `evaluation`. `sources` decides when a round is 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
@@ -41,7 +41,17 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId
 class Machine:
     """The rounds of one federation."""
 
-    def __init__(self, plan: Plan, federation: str, incarnation: int, resumed: Resumed, now: float) -> None:
+    def __init__(
+        self,
+        plan: Plan,
+        federation: str,
+        incarnation: int,
+        resumed: Resumed,
+        now: float,
+        affords: Callable[[Plan, int], bool] = lambda plan, version: True,
+    ) -> None:
+        """`affords`: whether the controller's own privacy budget allows a round from this version."""
+        self._affords = affords
         self.plan = plan
         self._next_plan: Plan | None = None
         self.phase = resumed.phase
@@ -292,7 +302,7 @@ class Machine:
 
     def _begin_round(self, version: int) -> None:
         """Begin the round that is due, unless the run ends, is paused or has too few learners."""
-        ending = self.termination.by_rounds(version) or self._ending
+        ending = self.termination.by_rounds(version) or self._ending or self._by_budget(version)
         if ending is not None:
             self._evaluate_last(ending)
         elif self.paused:
@@ -303,6 +313,12 @@ class Machine:
             self.phase = Phase.TRAINING
             self._training.adopt(self._source.plan(self.plan, self._now))
             self._training.begin(version, self._early, self._now)
+
+    def _by_budget(self, version: int) -> Conclusion | None:
+        if self._affords(self.plan, version):
+            return None
+        message = f"round {version + 1} would exceed the privacy budget"
+        return Conclusion(RunReason.PRIVACY_BUDGET_SPENT, message, complete=version > 0)
 
     def _watch_round(self) -> None:
         if self._judge(self._training.settled_evaluation(self._now, closing=False)):

@@ -331,6 +331,8 @@ class CommitRound:
 
     before_finish: SummationCommand | None = None
     """What the summation must do with the sum before the rule can use it."""
+    secret: bool = False
+    """The record of the round must not show who took part, or how many."""
 
 
 @dataclass(frozen=True)

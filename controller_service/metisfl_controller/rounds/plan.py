@@ -36,6 +36,9 @@ class Plan:
     min_contributors: int | None = None
     """Set for secure aggregation: the sum of fewer updates must not become known."""
 
+    sampling_rate: float | None = None
+    """Set for selection Poisson, whose participants are secret."""
+
     over_select: int = 0
     late_updates: bool = False
     """Whether updates that miss their round count in the next."""
@@ -96,6 +99,10 @@ class Plan:
         # A user's class is only called with real candidates.
         custom = spec.selection.custom
         selected = min(custom.learners, len(everybody)) if custom else len(selection.select(everybody, round=1))
+        sampling_rate = None if spec.selection.poisson is None else float(spec.selection.poisson.probability)
+        if sampling_rate is not None:
+            # A round takes whoever is drawn, so the quorum says how much of the population must be there.
+            selected = len(everybody)
         quorum = quorum_of(selected, quorum_percent)
         secure = spec.secure_aggregation
         min_updates = max(spec.aggregation.updates_needed, secure.min_contributors if secure else 1)
@@ -106,6 +113,7 @@ class Plan:
             round_deadline=member.round_deadline_seconds,
             min_updates=min_updates,
             min_contributors=secure.min_contributors if secure else None,
+            sampling_rate=sampling_rate,
             over_select=synchronous.over_select,
             late_updates=synchronous.late_updates is LateUpdates.NEXT_ROUND,
             pacing=Pacing.of(member, spec.training.batch_size) if isinstance(member, SemiSynchronousSpec) else None,

@@ -242,6 +242,8 @@ def _in_order(conductor: Conductor, *, evaluators: bool) -> list[Learner]:
 
 def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
     connected = conductor.connections.is_connected(learner)
+    # Problems and the time of the last message would show that a learner has had a task.
+    hidden = conductor.federation.spec.hides_participants and learner.has_been_ready and not learner.evaluator
     return {
         "id": learner.id,
         "group": learner.group,
@@ -249,10 +251,10 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         "activity": learner.activity,
         "progress": learner.progress,
         # The failure of a learner that joined again, and is disconnected now, has not been solved.
-        "message": learner.message or ("" if connected else learner.failure),
+        "message": "" if hidden else learner.message or ("" if connected else learner.failure),
         "train_examples": learner.train_examples,
         "test_examples": learner.test_examples,
-        "last_seen": _time(learner.last_seen),
+        "last_seen": None if hidden else _time(learner.last_seen),
     }
 
 

@@ -18,6 +18,8 @@ class Spent:
 
     epsilon: float = 0.0
     divergences: Divergences = field(default_factory=as_divergences)
+    order: float | None = None
+    """See `Budget.order`; None if learners enforce their own budgets."""
 
     def covers(self, other: Spent) -> bool:
         return self.epsilon >= other.epsilon and bool((self.divergences >= other.divergences).all())
@@ -34,8 +36,10 @@ class PrivacyTable:
 
     def newest(self) -> Spent:
         """Raises ValueError if the row is damaged."""
-        row = self._database.execute("SELECT epsilon, divergences FROM privacy_spent ORDER BY version DESC").fetchone()
-        return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))))
+        row = self._database.execute(
+            "SELECT epsilon, divergences, renyi_order FROM privacy_spent ORDER BY version DESC"
+        ).fetchone()
+        return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))), row[2])
 
     def epsilons(self) -> Mapping[int, float]:
         """For each version, the ε that had been spent when it was committed; empty without differential privacy."""
@@ -48,7 +52,7 @@ class PrivacyTable:
     def write(self, spent: Spent) -> None:
         """For the version that is committed next."""
         self._database.execute(
-            "INSERT OR REPLACE INTO privacy_spent (version, epsilon, divergences) "
-            "SELECT coalesce(max(version), 0) + 1, ?, ? FROM versions",
-            (spent.epsilon, json.dumps(spent.divergences.tolist())),
+            "INSERT OR REPLACE INTO privacy_spent (version, epsilon, divergences, renyi_order) "
+            "SELECT coalesce(max(version), 0) + 1, ?, ?, ? FROM versions",
+            (spent.epsilon, json.dumps(spent.divergences.tolist()), spent.order),
         )

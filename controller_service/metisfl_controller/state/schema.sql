@@ -146,5 +146,6 @@ CREATE TABLE IF NOT EXISTS fixed_fields (
 CREATE TABLE IF NOT EXISTS privacy_spent (
   version     INTEGER PRIMARY KEY,
   epsilon     REAL NOT NULL,
-  divergences TEXT NOT NULL
+  divergences TEXT NOT NULL,
+  renyi_order REAL  -- at which the controller enforces the budget; NULL if the learners do
 );

@@ -65,6 +65,11 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
             f"it was trained with privacy.{lost}, which this federation does not set: set it, or, to train "
             f"without {_PROTECTIONS[lost]}, start a new federation with the model as its initialModel"
         )
+    if (unit := _unit(stored)) not in (None, _unit(fixed_values(federation))):
+        raise FixedFieldsError(
+            f"it was trained with privacy.differentialPrivacy.unit {unit}, and budgets of different units do not add "
+            "up: set that unit, or start a new federation with the model as its initialModel"
+        )
     relevant = {path: value for path, value in stored.items() if path != "initialModel"}
     return list(_changes(relevant, fixed_values(federation)))
 
@@ -87,6 +92,10 @@ def _lost_protection(stored: FixedValues, federation: Federation) -> str | None:
     """A field of `privacy` that was set, and is not any more."""
     now = fixed_values(federation)
     return next((name for name in _PROTECTIONS if _has(name, stored) and not _has(name, now)), None)
+
+
+def _unit(values: FixedValues) -> str | None:
+    return values["privacy"]["differentialPrivacy"].get("unit") if _has("differentialPrivacy", values) else None
 
 
 def _has(protection: str, values: FixedValues) -> bool:

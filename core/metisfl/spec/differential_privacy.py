@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from metisfl.spec.aggregation import Weighting
+from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.privacy import PrivacyUnit
-from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.protocol import LateUpdates, ProtocolType
+from metisfl.spec.selection import SelectionType
+from metisfl.spec.termination import MetricSource
 
 _FIELD = "self.privacy.differentialPrivacy"
 
@@ -38,10 +42,29 @@ def _has_no_baseline(spec: Json) -> bool:
     return not spec.get("evaluation", {}).get("localBaseline", False)
 
 
+def _is_poisson(spec: Json) -> bool:
+    return bool(spec.get("selection", {}).get("type") == SelectionType.POISSON)
+
+
+def _takes_exactly_the_sample(synchronous: Json) -> bool:
+    return not synchronous.get("overSelect") and synchronous.get("lateUpdates") != LateUpdates.NEXT_ROUND
+
+
+def _is_plain_sum(aggregation: Json) -> bool:
+    is_mean = (aggregation["rule"], aggregation["weighting"]) == (AggregationRule.FED_AVG, Weighting.PARTICIPANTS)
+    return is_mean and "clipNorm" not in aggregation and not aggregation["keepUpdates"]
+
+
+def _ends_by_evaluators(termination: Json) -> bool:
+    return all(termination[name]["source"] == MetricSource.EVALUATORS for name in _CRITERIA if name in termination)
+
+
 def _keeps_its_state(group: Json) -> bool:
     return "storage" in group or group.get("external", False) or group.get("role") == "Evaluator"
 
 
+_POISSON = f"self.selection.type == '{SelectionType.POISSON}'"
+_CRITERIA = ("targetMetric", "plateau")
 _SYNCHRONOUS = f"self.protocol.type == '{ProtocolType.SYNCHRONOUS}'"
 _NO_BASELINE = "!has(self.evaluation.localBaseline) || !self.evaluation.localBaseline"
 
@@ -65,6 +88,54 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "the baseline is a second training on the same examples",
         _has_no_baseline,
         _NO_BASELINE,
+    ),
+    _requires(
+        PrivacyUnit.LEARNER,
+        "selection.type Poisson",
+        "the accountant assumes that each learner is drawn by itself and in secret",
+        _is_poisson,
+        _POISSON,
+    ),
+    Constraint(
+        path=("spec",),
+        message="selection.type Poisson requires privacy.differentialPrivacy with unit Learner; otherwise, use Random",
+        holds=lambda spec: not _is_poisson(spec) or _settings(spec).get("unit") == PrivacyUnit.LEARNER,
+        cel=f"!({_POISSON}) || (has(self.privacy) && has({_FIELD}) && {_FIELD}.unit == '{PrivacyUnit.LEARNER}')",
+    ),
+    _requires(
+        PrivacyUnit.LEARNER,
+        "protocol Synchronous without overSelect and late updates",
+        "one learner must not decide whether another one counts",
+        lambda spec: _is_synchronous(spec) and _takes_exactly_the_sample(spec["protocol"].get("synchronous", {})),
+        f"{_SYNCHRONOUS} && (!has(self.protocol.synchronous) || "
+        "((!has(self.protocol.synchronous.overSelect) || self.protocol.synchronous.overSelect == 0) && "
+        "(!has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates == 'Drop')))",
+    ),
+    _requires(
+        PrivacyUnit.LEARNER,
+        "aggregation.rule FedAvg and weighting Participants, without aggregation.clipNorm and keepUpdates",
+        "the noise hides one update of privacy.differentialPrivacy.clipNorm in a sum with equal weights",
+        lambda spec: _is_plain_sum(spec["aggregation"]),
+        "self.aggregation.rule == 'FedAvg' && self.aggregation.weighting == 'Participants' && "
+        "!has(self.aggregation.clipNorm) && self.aggregation.keepUpdates == 0",
+    ),
+    _requires(
+        PrivacyUnit.LEARNER,
+        "no secureAggregation",
+        "the controller clips each update",
+        lambda spec: "secureAggregation" not in spec["privacy"],
+        "!has(self.privacy.secureAggregation)",
+    ),
+    _requires(
+        PrivacyUnit.LEARNER,
+        "source Evaluators in targetMetric and plateau, and no localBaseline",
+        "learners evaluate only the last version, because their metrics would name the participants",
+        lambda spec: _has_no_baseline(spec) and _ends_by_evaluators(spec["termination"]),
+        f"({_NO_BASELINE})"
+        + "".join(
+            f" && (!has(self.termination.{name}) || self.termination.{name}.source == 'Evaluators')"
+            for name in _CRITERIA
+        ),
     ),
 )
 

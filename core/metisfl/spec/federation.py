@@ -21,7 +21,7 @@ from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.output import OutputSpec
-from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAggregationSpec
+from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, PrivacyUnit, SecureAggregationSpec
 from metisfl.spec.protocol import ProtocolSpec
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
@@ -99,6 +99,11 @@ class FederationSpec(SpecModel):
     @property
     def differential_privacy(self) -> DifferentialPrivacySpec | None:
         return None if self.privacy is None else self.privacy.differential_privacy
+
+    @property
+    def hides_participants(self) -> bool:
+        """Whether the privacy of learners depends on nobody knowing who takes part in a round."""
+        return self.differential_privacy is not None and self.differential_privacy.unit is PrivacyUnit.LEARNER
 
     @property
     def training_groups(self) -> list[LearnerGroup]:

@@ -42,6 +42,7 @@ class SecureAggregationSpec(SpecModel):
 
 class PrivacyUnit(StrEnum):
     EXAMPLE = "Example"
+    LEARNER = "Learner"
 
 
 class DifferentialPrivacySpec(SpecModel):
@@ -49,7 +50,9 @@ class DifferentialPrivacySpec(SpecModel):
 
     unit: PrivacyUnit = PrivacyUnit.EXAMPLE
     """What is hidden. Example: one training example. Learners clip the gradient of each example and add noise (DP-SGD,
-    arXiv 1607.00133), so their updates are protected from the controller, too."""
+    arXiv 1607.00133), so their updates are protected from the controller, too. Learner: all data of one learner, for
+    thousands of learners. The controller clips their updates and adds noise (arXiv 1710.06963), so they must trust
+    it."""
 
     epsilon: PositiveDecimalString
     """Privacy budget of the whole run. Smaller values protect more. The run ends before it would be exceeded."""

@@ -22,6 +22,7 @@ class SelectionType(StrEnum):
     ROUND_ROBIN = "RoundRobin"
     POWER_OF_CHOICE = "PowerOfChoice"
     PER_GROUP = "PerGroup"
+    POISSON = "Poisson"
     CUSTOM = "Custom"
 
 
@@ -33,6 +34,13 @@ class RandomSpec(SpecModel):
 
     seed: _Seed = 0
     """Seed of the random selection. The same seed always selects the same learners."""
+
+
+class PoissonSpec(SpecModel):
+    """Each learner by itself, drawn in secret for each round."""
+
+    probability: PositiveFraction
+    """Probability with which a ready learner takes part in a round. Above 0 and at most 1, as a decimal string."""
 
 
 class RoundRobinSpec(SpecModel):
@@ -71,7 +79,8 @@ class SelectionSpec(SpecModel):
     type: SelectionType = SelectionType.ALL
     """All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin: a fixed number
     of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates drawn by data size (arXiv
-    2010.01243). PerGroup: a fixed number of learners from each learner group. Custom: your own class."""
+    2010.01243). PerGroup: a fixed number of learners from each learner group. Poisson: each learner with a
+    probability, in secret; for privacy.differentialPrivacy with unit Learner. Custom: your own class."""
 
     random: RandomSpec | None = None
     """Required for type Random."""
@@ -84,6 +93,9 @@ class SelectionSpec(SpecModel):
 
     per_group: PerGroupSpec | None = None
     """Required for type PerGroup."""
+
+    poisson: PoissonSpec | None = None
+    """Required for type Poisson."""
 
     custom: CustomSelectionSpec | None = None
     """Required for type Custom."""
@@ -98,6 +110,7 @@ _MEMBERS = {
     "roundRobin": SelectionType.ROUND_ROBIN,
     "powerOfChoice": SelectionType.POWER_OF_CHOICE,
     "perGroup": SelectionType.PER_GROUP,
+    "poisson": SelectionType.POISSON,
     "custom": SelectionType.CUSTOM,
 }
 

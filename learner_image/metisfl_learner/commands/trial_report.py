@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import numpy as np
 
-from metisfl.differential_privacy.budget import Budget
+from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.display.formatting import number, plural, size
 from metisfl.federation.terms import differential_privacy_of
 from metisfl.host.platforms import peak_memory
@@ -27,6 +27,8 @@ _MAX_TENSORS = 12
 def results(federation: Federation, context: LearnerContext) -> Iterator[str]:
     """Lines, each as soon as it is available, because loading and training may take long. Raises ReportedError."""
     layout, initial, trained = yield from _first_learner(federation, context)
+    if federation.spec.hides_participants:
+        yield from _privacy_of_learners(federation)
     if differential_privacy_of(federation.spec.differential_privacy) is not None:
         yield _row("repeatable", "no: every training has new noise")
         return
@@ -92,14 +94,42 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
     privacy = federation.spec.differential_privacy
     assert privacy is not None
     budget, planned = Budget(float(privacy.epsilon), float(privacy.delta)), federation.spec.termination.max_rounds
-    rounds = min(planned, budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps))
-    lasts = f"ε {budget.epsilon:g} with δ {budget.delta:g} lasts for {rounds} of {plural(planned, 'round')}"
+    lasts = _lasts(budget, budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps), planned)
     yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the examples")
-    deviation = plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size
-    noise = f"noise multiplier {plan.noise_multiplier:.3g}"
-    yield _row("", f"{noise}: each value of a mean gradient gets noise with a deviation of {deviation:.2g}")
+    yield _noise(plan.noise_multiplier, plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size, "gradient")
     if budget.delta * plan.examples >= 1:
         yield f"warning: with {plural(plan.examples, 'example')}, delta should be well below {1 / plan.examples:.1g}"
+
+
+def _privacy_of_learners(federation: Federation) -> Iterator[str]:
+    spec, privacy = federation.spec, federation.spec.differential_privacy
+    assert privacy is not None
+    assert spec.selection.poisson is not None
+    budget, planned = Budget(float(privacy.epsilon), float(privacy.delta)), spec.termination.max_rounds
+    rate = float(spec.selection.poisson.probability)
+    try:
+        noise = float(privacy.noise_multiplier or budget.noise_for(rate, 1, planned, planned))
+    except BudgetSpentError:
+        yield "warning: no amount of noise lets one round stay within the privacy budget; raise epsilon or delta"
+        return
+    expected = rate * spec.total_learners
+    yield _row(
+        "privacy", f"{_lasts(budget, budget.trainings(rate, noise, 1), planned)} of about {expected:.3g} learners"
+    )
+    yield _noise(noise, noise * float(privacy.clip_norm) / expected, "update")
+
+
+def _lasts(budget: Budget, rounds: int, planned: int) -> str:
+    return (
+        f"ε {budget.epsilon:g} with δ {budget.delta:g} lasts for {min(rounds, planned)} of {plural(planned, 'round')}"
+    )
+
+
+def _noise(multiplier: float, deviation: float, of: str) -> str:
+    return _row(
+        "",
+        f"noise multiplier {multiplier:.3g}: each value of a mean {of} gets noise with a deviation of {deviation:.2g}",
+    )
 
 
 def _row(name: str, text: str) -> str:

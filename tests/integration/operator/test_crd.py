@@ -77,7 +77,14 @@ def private(settings: dict[str, Any] | None = None, **spec: Any) -> dict[str, An
     return {**MINIMAL, "spec": {**MINIMAL["spec"], "learnerGroups": [group(storage={})], "privacy": privacy, **spec}}
 
 
+def central(**spec: Any) -> dict[str, Any]:
+    poisson = {"type": "Poisson", "poisson": {"probability": "0.1"}}
+    needed = {"learnerGroups": [group()], "selection": poisson, "aggregation": {"weighting": "Participants"}}
+    return private({"unit": "Learner"}, **needed | spec)
+
+
 VALID = {
+    "differential privacy for learners": central(),
     "differential privacy": private(),
     "differential privacy without rounds": private({"noiseMultiplier": "1"}, protocol={"type": "Asynchronous"}),
     "a table": table({"name": "y"}, {"name": "s", "type": "Category", "values": ["I"]}, target="y", scaling="Range"),
@@ -364,6 +371,17 @@ INVALID = {
 
 # Rules across fields, which API servers judge from 1.25 on.
 INVALID_BY_RULE = {
+    "differential privacy for learners with a public selection": central(selection={}),
+    "differential privacy for learners with weights": central(aggregation={}),
+    "differential privacy for learners with spare ones": central(protocol={"synchronous": {"overSelect": 1}}),
+    "differential privacy for learners with their metrics": central(
+        termination={"targetMetric": {"name": "accuracy", "atLeast": "0.9"}}
+    ),
+    "differential privacy for learners with masks": central(
+        learnerGroups=[group(replicas=5)],
+        privacy={"secureAggregation": {}, "differentialPrivacy": {"unit": "Learner", "epsilon": "3"}},
+    ),
+    "Poisson without differential privacy": central(privacy={}),
     "differential privacy with delta 1": private({"delta": "1"}),
     "differential privacy with unknown steps": private(protocol={"type": "SemiSynchronous"}),
     "differential privacy with a baseline": private(evaluation={"localBaseline": True}),

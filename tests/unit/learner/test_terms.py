@@ -29,6 +29,7 @@ OTHER = {
     "evaluator": True,
     "table": "{}",
     "secure_aggregation": pb.SecureAggregation(),
+    "differential_privacy": pb.DifferentialPrivacy(epsilon=3, delta=1e-5, clip_norm=1),
 }
 
 

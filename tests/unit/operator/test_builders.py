@@ -344,3 +344,12 @@ def test_the_controller_imports_from_its_source_which_is_in_no_other_mount(objec
     assert {"name": "PYTHONPATH", "value": str(source)} in container["env"]
     assert not any(source.is_relative_to(other) for other in mounts.values())
     assert not any("sourceRef" in json.dumps(each) for each in found.values())
+
+
+@pytest.mark.parametrize("deterministic", [False, True])
+def test_pods_have_fixed_seeds_only_with_deterministic_aggregation(
+    objects: Callable[..., Objects], deterministic: bool
+) -> None:
+    environment = environment_of(objects(aggregation={"deterministic": deterministic})["StatefulSet", "demo-a"])
+    parsed = LearnerSettings.from_environment({**environment, "METISFL_POD_NAME": "demo-a-1"})
+    assert parsed.fixed_seeds == deterministic

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from jsonschema import Draft202012Validator
 
-from metisfl.api import FederationDocument, FederationState
+from metisfl.api import FederationDocument, FederationState, PrivacyDocument
 from metisfl.spec import Federation
 from metisfl.spec.crd import schema
 from metisfl.spec.status import FederationStatus
@@ -56,4 +56,16 @@ def test_a_long_story_is_cut(federation: Callable[..., Federation], owner: Owner
     situation = Situation(
         owner, federation(), Lifecycle.FINISHED, Observed({}, document=document), 0, FederationStatus(), NOW
     )
+    assert problems(situation) == []
+
+
+def test_spent_privacy_is_in_the_status(federation: Callable[..., Federation], owner: Owner) -> None:
+    privacy = PrivacyDocument(unit="Example", epsilon=1.25, budget=3, delta=1e-5)
+    document = FederationDocument(
+        name="demo", uid="u-1", incarnation=1, state=FederationState.TRAINING, max_rounds=1, privacy=privacy
+    )
+    situation = Situation(
+        owner, federation(), Lifecycle.RUNNING, Observed({}, document=document), 0, FederationStatus(), NOW
+    )
+    assert status_manifest(owner, status_of(situation))["status"]["privacy"] == {"epsilon": "1.25"}
     assert problems(situation) == []

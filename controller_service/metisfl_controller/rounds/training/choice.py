@@ -12,6 +12,7 @@ from metisfl_controller.rounds.training.asynchronous.training import BufferTrain
 from metisfl_controller.rounds.training.interface import Training
 from metisfl_controller.rounds.training.masked.training import MaskedTraining
 from metisfl_controller.rounds.training.synchronous.quorum import Synchronous
+from metisfl_controller.rounds.training.synchronous.sampled import Sampled, SampledTraining
 from metisfl_controller.rounds.training.synchronous.semi_synchronous import SemiSynchronous
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 
@@ -20,6 +21,8 @@ def training_of(plan: Plan, learners: Learners, emit: Callable[[m.Command], None
     """`resumed`: the state that an earlier controller left."""
     if plan.buffering is not None:
         return BufferTraining(plan, plan.buffering, learners, emit, resumed)
+    if plan.sampling_rate is not None:
+        return SampledTraining(plan, Sampled(plan), learners, emit)
     protocol = Synchronous(plan) if plan.pacing is None else SemiSynchronous(plan)
     kind = RoundTraining if plan.min_contributors is None else MaskedTraining
     return kind(plan, protocol, learners, emit)

@@ -8,6 +8,7 @@ import logging
 import sqlite3
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -56,6 +57,7 @@ class CommittedState:
         self.best = None
         self.version_metrics: dict[int, Any] = {}
         self.store = self
+        self.privacy = SimpleNamespace(epsilons=dict)
         self._versions: list[StoredVersion] = []
 
     def commit(self, number: int) -> None:

@@ -8,6 +8,7 @@ from metisfl.spec.selection import SelectionSpec, SelectionType
 from metisfl_controller.rounds.policies.selection.all import All
 from metisfl_controller.rounds.policies.selection.custom import Custom
 from metisfl_controller.rounds.policies.selection.per_group import PerGroup
+from metisfl_controller.rounds.policies.selection.poisson import Poisson
 from metisfl_controller.rounds.policies.selection.policy import Selection
 from metisfl_controller.rounds.policies.selection.power_of_choice import PowerOfChoice
 from metisfl_controller.rounds.policies.selection.random import Random
@@ -32,6 +33,9 @@ def selection_of(spec: SelectionSpec) -> Selection:
         case SelectionType.PER_GROUP:
             assert spec.per_group is not None
             return PerGroup(spec.per_group.learners)
+        case SelectionType.POISSON:
+            assert spec.poisson is not None
+            return Poisson(float(spec.poisson.probability))
         case SelectionType.CUSTOM:
             assert spec.custom is not None
             return Custom(spec.custom)

@@ -1,0 +1,67 @@
+"""The mean with differential privacy for each learner (McMahan et al. 2018, arXiv 1710.06963).
+
+    w_{t+1} = w_t + step( (Σ_k s_k · u_k + N(0, σ²C²)) / m )        s_k = min(1, C / ‖u_k‖₂)
+
+m is the expected number of participants, because the actual number depends on each learner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from metisfl.differential_privacy.randomness import PrivateRng
+from metisfl.spec import FederationSpec
+from metisfl.spec.aggregation import AggregationSpec
+from metisfl.wire.layout import Buffer, LayoutError
+from metisfl_controller.aggregation.mapped import tiles
+from metisfl_controller.aggregation.rule import RuleContext, Staged
+from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
+
+_TILE = 1 << 18
+
+
+def effective_aggregation(spec: FederationSpec) -> AggregationSpec:
+    """`spec.aggregation`, with the clipping of differential privacy if the controller does it."""
+    if spec.differential_privacy is None or not spec.hides_participants:
+        return spec.aggregation
+    return spec.aggregation.model_copy(update={"clip_norm": spec.differential_privacy.clip_norm})
+
+
+class NoisyMean(WeightedMean):
+    """`context.spec` must have a `clip_norm`. Raises LayoutError if the model has tensors that are not clipped."""
+
+    def __init__(self, context: RuleContext) -> None:
+        assert context.spec.clip_norm is not None
+        if not all(segment.differs for segment in context.encoding.segments):
+            raise LayoutError(
+                "with differential privacy for each learner, all tensors that are sent must be trainable and "
+                "floating-point, because others get no noise: replace BatchNorm by GroupNorm, or do not send it"
+            )
+        super().__init__(context.encoding, MeanOptions.of(context))
+        self._clip_norm = float(context.spec.clip_norm)
+        self._noise_multiplier: float | None = None
+        self._expected = 1.0
+
+    def charged(self, noise_multiplier: float, expected: float) -> None:
+        """Allow one call of `finish`, which has been charged to the budget."""
+        self._noise_multiplier, self._expected = noise_multiplier, expected
+
+    def divisor(self) -> float:
+        return self._expected
+
+    def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
+        super().fold([replace(upload, weight=1.0) for upload in uploads], base)
+
+    def finish(self, base: Buffer | None = None, last: Sequence[Staged] = ()) -> Buffer:
+        noise_multiplier, self._noise_multiplier = self._noise_multiplier, None
+        if noise_multiplier is None:
+            raise ValueError("the round has not been charged to the privacy budget")
+        self.fold(last, base)
+        for sums in self._sums:
+            for start, stop in tiles(sums.values.size, written=[sums.values], tile=_TILE):
+                noise = PrivateRng().normal(scale=noise_multiplier * self._clip_norm, size=stop - start)
+                sums.values[start:stop] = noise if sums.empty else sums.values[start:stop] + noise
+            sums.empty = False
+        self._total = self._expected  # a round without updates has a result, too
+        return super().finish(base)

@@ -1,0 +1,25 @@
+"""Sums updates that the controller can read, and adds noise for differential privacy with unit Learner."""
+
+from __future__ import annotations
+
+from metisfl_controller.aggregation.noisy import NoisyMean
+from metisfl_controller.aggregation.rule import Rule, RuleContext
+from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.conductor.summation.clear import ClearSummation
+from metisfl_controller.rounds import messages as m
+
+
+class NoisySummation(ClearSummation):
+    def __init__(self, privacy: PrivacyAccount) -> None:
+        self._privacy = privacy
+        self._rule: NoisyMean | None = None
+
+    def rule_of(self, context: RuleContext) -> Rule:
+        self._rule = NoisyMean(context)
+        return self._rule
+
+    async def before_finish(self, commit: m.CommitRound) -> None:
+        """The charge is on disk before the noisy model exists."""
+        assert self._rule is not None
+        paid = await self._privacy.charge_round()
+        self._rule.charged(paid.noise_multiplier, paid.expected_participants)

@@ -1,0 +1,43 @@
+"""Rounds with a secret Poisson sample, for differential privacy with unit Learner.
+
+A round closes with whatever its sample delivers, also with nothing. A quorum, a replacement or a second draw would make
+the result depend on a learner by more than its clipped update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from dataclasses import replace
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound
+from metisfl_controller.rounds.training.interface import Close, RoundStatus, Step
+from metisfl_controller.rounds.training.synchronous.quorum import Synchronous
+from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+
+
+class Sampled(Synchronous):
+    def next_step(self, open_round: OpenRound, ready: Set[str], now: float) -> Step | None:
+        return None if open_round.waits and now < open_round.deadline_at else Close()
+
+
+class SampledTraining(RoundTraining):
+    """Shows neither the participants nor their number."""
+
+    @property
+    def status(self) -> RoundStatus | None:
+        status = super().status
+        return status and replace(status, participants=0, contributions=0, quorum=0)
+
+    def _choose(self, number: int) -> list[str]:
+        return self._learners.choose(number, 0, also=frozenset(), at_least=0)
+
+    def _open_round(
+        self, version: int, chosen: Set[str], reports: Mapping[str, EvaluationReport], now: float
+    ) -> OpenRound:
+        """Without an evaluation, whose metrics would name the participants."""
+        return self._protocol.open(version, chosen, now)
+
+    def _closing_command(self, closed: OpenRound) -> m.Command:
+        return replace(self._commit_round(closed), participants=(), contributors=(), lost=(), secret=True)
