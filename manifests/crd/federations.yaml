@@ -502,12 +502,14 @@ spec:
                     - RoundRobin
                     - PowerOfChoice
                     - PerGroup
+                    - Poisson
                     - Custom
                     type: string
                     default: All
                     description: 'All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin:
                       a fixed number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates
                       drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.
+                      Poisson: each learner with a probability, in secret; for privacy.differentialPrivacy with unit Learner.
                       Custom: your own class.'
                   random:
                     description: Required for type Random.
@@ -584,6 +586,18 @@ spec:
                     required:
                     - learners
                     type: object
+                  poisson:
+                    description: Required for type Poisson.
+                    properties:
+                      probability:
+                        description: Probability with which a ready learner takes part in a round. Above 0 and at most 1,
+                          as a decimal string.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
+                        type: string
+                    required:
+                    - probability
+                    type: object
                   custom:
                     description: Required for type Custom.
                     properties:
@@ -632,6 +646,8 @@ spec:
                   message: powerOfChoice is required for type PowerOfChoice, and not allowed for other types
                 - rule: has(self.perGroup) == (self.type == 'PerGroup')
                   message: perGroup is required for type PerGroup, and not allowed for other types
+                - rule: has(self.poisson) == (self.type == 'Poisson')
+                  message: poisson is required for type Poisson, and not allowed for other types
                 - rule: has(self.custom) == (self.type == 'Custom')
                   message: custom is required for type Custom, and not allowed for other types
               aggregation:
@@ -1848,10 +1864,13 @@ spec:
                       unit:
                         enum:
                         - Example
+                        - Learner
                         type: string
                         default: Example
                         description: 'What is hidden. Example: one training example. Learners clip the gradient of each example
-                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.'
+                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.
+                          Learner: all data of one learner, for thousands of learners. The controller clips their updates
+                          and adds noise (arXiv 1710.06963), so they must trust it.'
                       epsilon:
                         description: Privacy budget of the whole run. Smaller values protect more. The run ends before it
                           would be exceeded.
@@ -2214,6 +2233,35 @@ spec:
                 != ''Example'' || !has(self.evaluation.localBaseline) || !self.evaluation.localBaseline'
               message: 'privacy.differentialPrivacy with unit Example requires evaluation.localBaseline false: the baseline
                 is a second training on the same examples'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Learner'' || self.selection.type == ''Poisson'''
+              message: 'privacy.differentialPrivacy with unit Learner requires selection.type Poisson: the accountant assumes
+                that each learner is drawn by itself and in secret'
+            - rule: '!(self.selection.type == ''Poisson'') || (has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && self.privacy.differentialPrivacy.unit == ''Learner'')'
+              message: selection.type Poisson requires privacy.differentialPrivacy with unit Learner; otherwise, use Random
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Learner'' || self.protocol.type == ''Synchronous'' && (!has(self.protocol.synchronous) || ((!has(self.protocol.synchronous.overSelect)
+                || self.protocol.synchronous.overSelect == 0) && (!has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates
+                == ''Drop'')))'
+              message: 'privacy.differentialPrivacy with unit Learner requires protocol Synchronous without overSelect and
+                late updates: one learner must not decide whether another one counts'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Learner'' || self.aggregation.rule == ''FedAvg'' && self.aggregation.weighting == ''Participants'' &&
+                !has(self.aggregation.clipNorm) && self.aggregation.keepUpdates == 0'
+              message: 'privacy.differentialPrivacy with unit Learner requires aggregation.rule FedAvg and weighting Participants,
+                without aggregation.clipNorm and keepUpdates: the noise hides one update of privacy.differentialPrivacy.clipNorm
+                in a sum with equal weights'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Learner'' || !has(self.privacy.secureAggregation)'
+              message: 'privacy.differentialPrivacy with unit Learner requires no secureAggregation: the controller clips
+                each update'
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
+                != ''Learner'' || (!has(self.evaluation.localBaseline) || !self.evaluation.localBaseline) && (!has(self.termination.targetMetric)
+                || self.termination.targetMetric.source == ''Evaluators'') && (!has(self.termination.plateau) || self.termination.plateau.source
+                == ''Evaluators'')'
+              message: 'privacy.differentialPrivacy with unit Learner requires source Evaluators in targetMetric and plateau,
+                and no localBaseline: learners evaluate only the last version, because their metrics would name the participants'
             - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
                 != ''Example'' || self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
                 && g.role == ''Evaluator''))'

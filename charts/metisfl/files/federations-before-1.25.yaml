@@ -459,12 +459,14 @@ spec:
                     - RoundRobin
                     - PowerOfChoice
                     - PerGroup
+                    - Poisson
                     - Custom
                     type: string
                     default: All
                     description: 'All: every connected learner. Random: a fraction of them, drawn again for each round. RoundRobin:
                       a fixed number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates
                       drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group.
+                      Poisson: each learner with a probability, in secret; for privacy.differentialPrivacy with unit Learner.
                       Custom: your own class.'
                   random:
                     description: Required for type Random.
@@ -537,6 +539,18 @@ spec:
                         type: integer
                     required:
                     - learners
+                    type: object
+                  poisson:
+                    description: Required for type Poisson.
+                    properties:
+                      probability:
+                        description: Probability with which a ready learner takes part in a round. Above 0 and at most 1,
+                          as a decimal string.
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
+                        type: string
+                    required:
+                    - probability
                     type: object
                   custom:
                     description: Required for type Custom.
@@ -1707,10 +1721,13 @@ spec:
                       unit:
                         enum:
                         - Example
+                        - Learner
                         type: string
                         default: Example
                         description: 'What is hidden. Example: one training example. Learners clip the gradient of each example
-                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.'
+                          and add noise (DP-SGD, arXiv 1607.00133), so their updates are protected from the controller, too.
+                          Learner: all data of one learner, for thousands of learners. The controller clips their updates
+                          and adds noise (arXiv 1710.06963), so they must trust it.'
                       epsilon:
                         description: Privacy budget of the whole run. Smaller values protect more. The run ends before it
                           would be exceeded.
