@@ -58,7 +58,7 @@ def _totals(record: RunRecord) -> dict[str, str]:
         "rounds": str(document.committed_rounds),
         "time": duration(training_time(document, record.created_at)),
         # The document only counts since the last start of the controller.
-        "traffic": size(sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds)),
+        "traffic in rounds": size(sum(entry.bytes_sent + entry.bytes_received for entry in record.rounds)),
         "warnings": ", ".join(sorted({warning.reason for warning in record.warnings})) or "none",
         **({"best": best_text(document.best)} if document.best else {}),
     }
