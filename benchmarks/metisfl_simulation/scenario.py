@@ -11,6 +11,7 @@ from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl_simulation.errors import InputError
 from metisfl_simulation.population.clients import Clients
 from metisfl_simulation.population.file import Population
+from metisfl_simulation.stand_in import stand_in_aggregation
 from metisfl_simulation.support import refusals
 
 _MAX_REPLICAS = 10_000
@@ -68,6 +69,7 @@ class Scenario:
             training=spec.training,
             protocol=spec.protocol,
             selection=spec.selection,
+            aggregation=stand_in_aggregation(spec),
             termination=type(spec.termination)(**spec.termination.model_dump(include=limits)),
         )
         return self.connected.model_copy(update={"spec": timing})

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import gc
 import os
-import sys
 from contextlib import suppress
 
 import uvloop
@@ -24,7 +23,6 @@ def main() -> None:
     configure("text", environment.get(ControllerVariable.LOG_LEVEL, "WARNING").upper())
     gc.disable()
     gc.set_threshold(50_000, 20, 50)
-    sys.setswitchinterval(0.001)
     raise_limit()
     configure_libraries(os.environ)
     kernel_cache.prepare(os.environ)

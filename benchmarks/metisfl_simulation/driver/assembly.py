@@ -127,9 +127,6 @@ class Driver:
         scenario, folder = self._scenario, self._request.folder
         federation, unused = scenario.for_controller, Address("", 0)
         threads = min(federation.spec.controller.threads or os.cpu_count() or 1, available_cpus())
-        plan = Plan.of(federation.spec)
-        # Without training the rule is replaced, but a round still needs as many updates as the real one.
-        needed = scenario.federation.spec.aggregation.updates_needed
         return await create_conductor(
             Settings(folder.federation, folder.root, unused, unused, threads),
             Configuration(federation, scenario.partitions, digest=""),
@@ -137,12 +134,7 @@ class Driver:
             self._clock,
             logger("metisfl.controller"),
             registry=Registry.of(scenario.whole.spec, scenario.partitions, LEASE_SECONDS),
-            plan=replace(
-                plan,
-                group_sizes=scenario.clients.sizes,
-                min_updates=max(plan.min_updates, needed),
-                min_learners=max(plan.min_learners, needed),
-            ),
+            plan=replace(Plan.of(federation.spec), group_sizes=scenario.clients.sizes),
         )
 
     async def _learners(self, workers: Workers, introduction: jobs.Introduction) -> Learners:
@@ -189,7 +181,7 @@ class Driver:
             return Status(compiling(kernels) if kernels else "creating learners")  # type: ignore[arg-type]
         machine, committed = conductor.machine, conductor.committed
         if machine.round is not None:
-            activity = f"{plural(machine.round.contributions, 'update')} of {machine.round.quorum}"
+            activity = f"{machine.round.contributions} of {plural(machine.round.participants, 'participant')}"
         else:
             activity = "evaluating" if machine.phase in (Phase.EVALUATING, Phase.ENDED) else "waiting for clients"
         sources = (committed.evaluator_metrics, committed.version_metrics)

@@ -95,6 +95,9 @@ class Selector:
 
     def _candidates(self, learners: Collection[str]) -> list[Candidate]:
         """In natural order."""
+        if 2 * len(learners) < len(self._known):
+            # Most learners that were ever known have left, as in a simulation of a large population.
+            return [self._candidate(learner) for learner in by_number(learners)]
         self._known |= {learner: Candidate(learner) for learner in learners if learner not in self._known}
         if len(self._order) != len(self._known):
             self._order = by_number(self._known)
