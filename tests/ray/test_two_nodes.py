@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.experiments.simulators.isolation import without_network
 from tests.integration.simulation.commands import STATEFUL, Project
+from tests.ray.isolation import without_network
 
 
 @pytest.mark.timeout(300)

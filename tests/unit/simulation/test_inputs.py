@@ -154,6 +154,7 @@ FOUR = {"groups": [{"name": "a", "clients": 1}]}
         ),
         ({}, {"privacy": {"secureAggregation": {}}}, "spec.privacy.secureAggregation cannot be simulated"),
         ({}, {"learnerGroups": [{"name": "a", "aggregator": {"learners": 2}}]}, "learnerGroups.aggregator cannot"),
+        ({}, {"privacy": {"differentialPrivacy": {"epsilon": "3"}}}, "spec.privacy.differentialPrivacy cannot"),
         ({}, {"transport": {"compression": {"type": "Zstd"}}}, "spec.transport.compression cannot"),
     ],
 )

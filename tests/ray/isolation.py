@@ -8,13 +8,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 
 # With its own process namespace, nothing that Ray starts can outlive the command.
 _UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
 _WITH_LOOPBACK = ["sh", "-c", 'ip link set lo up && "$@"', "sh"]
 _WITHOUT_CONTACTS = {
-    "FLWR_TELEMETRY_ENABLED": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_USAGE_STATS_REPORT_URL": "http://127.0.0.1:9",
     # Otherwise, Ray finds its own address with a route to a public DNS server.
