@@ -107,7 +107,7 @@ def steps() -> None:
 
 
 def _step_seconds(model: nn.Module) -> list[float]:
-    """Of the learner and of Opacus: medians of runs in turn, on one thread."""
+    """CPU time of the learner and of Opacus: medians of runs in turn, on one thread."""
     x, y = torch.randn(EXAMPLES, 784), torch.randint(10, (EXAMPLES,))
     wrapped = GradSampleModule(deepcopy(model))
     optimizer = SecureOptimizer(
@@ -134,9 +134,9 @@ def _step_seconds(model: nn.Module) -> list[float]:
 
 
 def _seconds(call: Callable[[], object]) -> float:
-    began = time.perf_counter()
+    began = time.process_time()
     call()
-    return time.perf_counter() - began
+    return time.process_time() - began
 
 
 if __name__ == "__main__":
