@@ -10,6 +10,7 @@ from typing import Any
 
 import ml_dtypes
 import numpy as np
+import pandas as pd
 import pytest
 from sklearn.metrics import f1_score
 
@@ -342,3 +343,11 @@ def test_pooled_metrics_of_logits(make_context: Context, width: int) -> None:
         entropy = optax.softmax_cross_entropy_with_integer_labels(logits, labels).mean()
         expected = {"f1": f1_score(labels, logits.argmax(1), average="macro"), "perplexity": float(np.exp(entropy))}
     assert values_of(learner.evaluate({"w": kernel}).sums) == pytest.approx(expected, rel=1e-5)
+
+
+def test_columns_of_data_frames_are_declared(make_context: Context) -> None:
+    table = pd.DataFrame(X, columns=list("abcd"))
+    assert learner(make_context(), train=(table, Y)).input_names == {"columns": list("abcd")}
+    assert not learner(make_context()).input_names
+    with pytest.raises(ValueError, match="test has other columns than train: another order, with 'd' at index 0"):
+        learner(make_context(), train=(table, Y), test=(table.iloc[:, ::-1], Y))

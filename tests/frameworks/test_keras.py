@@ -9,10 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import pytest
 from sklearn.metrics import f1_score, r2_score
 
 from metisfl.pooled_metrics import values_of
+from metisfl.wire.input_names import InputNames
+from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 
@@ -22,6 +25,7 @@ from metisfl_learner.adapters.keras import KerasLearner, load_weights  # noqa: E
 from metisfl_learner.adapters.keras.epochs import Position, spans  # noqa: E402
 from metisfl_learner.adapters.keras.evaluation_size import batch_size  # noqa: E402
 from metisfl_learner.adapters.keras.metrics import numbers  # noqa: E402
+from metisfl_learner.adapters.keras.names import input_names  # noqa: E402
 
 # Keras' own, with PyTorch and NumPy 2.
 pytestmark = pytest.mark.filterwarnings("ignore:__array__ implementation doesn't accept a copy:DeprecationWarning")
@@ -465,3 +469,29 @@ def test_pooled_metrics_equal_scikit_learns(make_context: Context, case: str) ->
     else:
         expected = f1_score(Y[rows], outputs.argmax(1)[rows], average="macro")
     assert values_of(learner.evaluate(learner.initial_weights()).sums) == {name: pytest.approx(expected, rel=1e-5)}
+
+
+class Lookup(keras.layers.Identity):
+    """Stands for TextVectorization and the lookup layers, which need TensorFlow."""
+
+    def __init__(self, words: str) -> None:
+        super().__init__()
+        self.words = words
+
+    def get_vocabulary(self) -> list[str]:
+        return self.words.split()
+
+
+def test_input_names_are_declared_and_the_vocabulary_is_checked_when_loading(make_context: Context) -> None:
+    class Folders(list[Any]):
+        class_names = ("cat", "dog", "fox")
+
+    table = pd.DataFrame(X, columns=list("abcd"))
+    learner = KerasLearner(make_context(), compiled(Lookup("cough fever")), (table, Y), (table, Y))
+    assert learner.input_names == {"columns": list("abcd"), "vocabulary": ["cough", "fever"]}
+    assert input_names(compiled(), Folders(), Folders()) == {"classes": ["cat", "dog", "fox"]}
+    published = Model(learner.initial_weights())
+    published.input_names = InputNames.of(learner.input_names)
+    load_weights(compiled(Lookup("cough fever")), published)
+    with pytest.raises(ValueError, match="vocabulary: the same 2 entries in another order"):
+        load_weights(compiled(Lookup("fever cough")), published)

@@ -8,6 +8,7 @@ from typing import Any
 import jax
 import numpy as np
 
+from metisfl_learner.adapters.columns import column_names
 from metisfl_learner.adapters.common import ExampleMeans, class_labels, seed_generators, warn_of_restarting_schedule
 from metisfl_learner.adapters.jax.evaluation import HeldOut
 from metisfl_learner.adapters.jax.examples import Examples, as_arrays, count, take
@@ -69,6 +70,7 @@ class JaxLearner(Learner):
     ) -> None:
         super().__init__(context)
         self._params, self._state = jax.tree.map(jax.numpy.asarray, (params, state))
+        self.input_names = {**column_names(train, test), **self.input_names}
         self._train = as_arrays(train)
         self._held_out = HeldOut(as_arrays(test), Loss(loss), metrics, Pooling(pooled_metrics, predict))
         self.train_examples = count("train", self._train)

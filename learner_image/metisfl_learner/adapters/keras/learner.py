@@ -16,6 +16,7 @@ from metisfl_learner.adapters.keras.batches import TrainingData
 from metisfl_learner.adapters.keras.examples import Examples
 from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
 from metisfl_learner.adapters.keras.gradients import GradientTerms
+from metisfl_learner.adapters.keras.names import input_names
 from metisfl_learner.adapters.keras.pooling import pooled_sums
 from metisfl_learner.adapters.keras.weights import array_of, load_weights, named_variables, weights_of
 from metisfl_learner.learner import (
@@ -82,6 +83,7 @@ class KerasLearner(Learner):
         self._new_optimizer = [_compact(array_of(variable)) for variable in model.optimizer.variables]
         self._fitting = Fitting(context, model, data, callbacks, class_weight)
         self._accuracy_fault = metrics.accuracy_fault(model, train if self.train_examples else test)
+        self.input_names = {**input_names(model, train, test), **self.input_names}
         trainable = {id(variable) for variable in model.trainable_variables}
         self.not_trainable = [name for name, v in named_variables(model).items() if id(v) not in trainable]
 

@@ -9,6 +9,7 @@ import keras
 import numpy as np
 
 from metisfl.wire.layout import numpy_dtype
+from metisfl_learner.adapters.keras.names import check_vocabulary
 from metisfl_learner.learner import Array, Weights
 
 
@@ -26,8 +27,10 @@ def weights_of(model: keras.Model) -> Weights:
 def load_weights(model: keras.Model, weights: Weights) -> None:
     """Give a built model the weights of a trained one, such as those of `metisfl.read_model`.
 
-    Raises ValueError if the model is not built, or if a tensor is missing or has another shape.
+    Raises ValueError if the model is not built, if a tensor is missing or has another shape, or if the model has
+    another vocabulary than the file.
     """
+    check_vocabulary(model, weights)
     variables = named_variables(model)
     if not variables:
         raise ValueError("the model has no weights yet: begin it with keras.Input, or call it on an example first")

@@ -15,6 +15,7 @@ from sklearn.neural_network import MLPClassifier
 
 from metisfl.wire.input_names import COLUMNS, InputNames
 from metisfl.wire.model_files import check_input_names
+from metisfl_learner.adapters.columns import columns_of
 from metisfl_learner.adapters.common import seed_generators
 from metisfl_learner.adapters.sklearn import estimators, names, scalers, warm_start
 from metisfl_learner.adapters.sklearn.first_statistics import MIN_ROWS
@@ -80,8 +81,9 @@ class SklearnLearner(Learner):
         self._classes = _known_classes(estimator, classes, [y for _, y in self._data.values() if len(y)])
         self._multi_label = self._classes is not None and y.ndim == 2
         self._model = estimators.prepare(estimator, x, y, self._classes)
-        self.input_names = names.input_names(self._model, x, self._classes)
-        if self.test_examples and self.input_names.get(COLUMNS) == names.columns_of(x):
+        found = names.input_names(self._model, x, self._classes)
+        self.input_names = {**found, **self.input_names}
+        if self.test_examples and found.get(COLUMNS) == columns_of(x):
             self._data["test"] = names.in_order_of(x, self._data["test"][0]), self._data["test"][1]
         trainable = estimators.trainable(self._model)
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
@@ -212,7 +214,7 @@ def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterabl
     check_input_names(weights, InputNames.of(names.input_names(model, examples, known)))
     estimators.write(model, weights)
     transformers, last = estimators.split(model)
-    if columns := names.columns_of(examples if transformers is None else transformers.transform(examples)):
+    if columns := columns_of(examples if transformers is None else transformers.transform(examples)):
         # The estimator was trained on arrays. With this, it checks the tables that it is given later.
         last.feature_names_in_ = np.array(columns, object)
     return model

@@ -9,14 +9,9 @@ from sklearn.compose import ColumnTransformer
 from sklearn.pipeline import FeatureUnion, Pipeline
 from sklearn.preprocessing import FunctionTransformer
 
-from metisfl.wire.input_names import CLASSES, COLUMNS, InputNames
+from metisfl.wire.input_names import CLASSES, COLUMNS
+from metisfl_learner.adapters.columns import check_same_columns, columns_of
 from metisfl_learner.learner import Array
-
-
-def columns_of(x: Any) -> list[str]:
-    """The names of a table's columns; empty for other inputs. As in scikit-learn, only strings are names."""
-    columns = list(getattr(x, "columns", ()))
-    return columns if all(isinstance(name, str) for name in columns) else []
 
 
 def input_names(model: Any, x: Any, classes: Array | None) -> dict[str, list[Any]]:
@@ -38,8 +33,7 @@ def in_order_of(train: Any, test: Any) -> Any:
     expected, found = columns_of(train), columns_of(test)
     if found != expected and sorted(found) == sorted(expected):
         return test[expected]
-    if differences := InputNames.of({COLUMNS: expected}).difference(InputNames.of({COLUMNS: found})):
-        raise ValueError(f"test has other columns than train: {differences[0].removeprefix(f'{COLUMNS}: ')}")
+    check_same_columns(expected, found)
     return test
 
 
