@@ -495,3 +495,37 @@ def test_input_names_are_declared_and_the_vocabulary_is_checked_when_loading(mak
     load_weights(compiled(Lookup("cough fever")), published)
     with pytest.raises(ValueError, match="vocabulary: the same 2 entries in another order"):
         load_weights(compiled(Lookup("fever cough")), published)
+
+
+@pytest.mark.parametrize(("mask_zero", "ignored"), [(False, 0), (True, None), (True, 1)])
+def test_held_out_loss_is_the_mean_over_tokens(make_context: Context, mask_zero: bool, ignored: int | None) -> None:
+    tokens = np.random.default_rng(0).integers(1, 5, (12, 6)) * (np.arange(6) < np.arange(12)[:, None] // 2)
+    layers = [keras.layers.Embedding(5, 4, mask_zero=mask_zero), keras.layers.Dense(5, kernel_initializer="ones")]
+    model = keras.Sequential([keras.Input((None,), dtype="int32"), *layers])
+    model.compile("sgd", keras.losses.SparseCategoricalCrossentropy(from_logits=True, ignore_class=ignored))
+    learner = KerasLearner(make_context(), model, (tokens, tokens), (tokens, tokens))
+    weights = {name: RANDOM.normal(size=a.shape).astype(np.float32) for name, a in learner.initial_weights().items()}
+    embeddings, kernel, bias = weights.values()
+    counted = tokens[(tokens != 0) & (tokens != ignored)]
+    logits = embeddings[counted].astype(np.float64) @ kernel + bias
+    expected = np.mean(np.log(np.exp(logits).sum(axis=1)) - logits[np.arange(len(counted)), counted])
+    for size in (2, 5):
+        metrics = learner.evaluate_before_training(weights, task(batch_size=size)).metrics
+        assert metrics == pytest.approx({"loss": expected}, rel=1e-5)
+
+
+@pytest.mark.parametrize(
+    ("policy", "optimizer", "warns"),
+    [("float16", "adam", True), ("float16", "sgd", False), ("mixed_float16", "adam", False)],
+)
+def test_float16_variables_train_or_get_a_warning(
+    make_context: Context, caplog: pytest.LogCaptureFixture, policy: str, optimizer: str, warns: bool
+) -> None:
+    model = compiled(keras.layers.Dense(4, dtype=policy), optimizer=optimizer)
+    learner = KerasLearner(make_context(), model, (X, Y), (X, Y))
+    learner.check_one_batch()
+    assert ("float16 variables" in caplog.text) == warns
+    if not warns:
+        before = learner.initial_weights()
+        after = learner.train(before, task()).weights
+        assert learner.evaluate(after).metrics["loss"] < learner.evaluate(before).metrics["loss"]

@@ -8,6 +8,8 @@ from typing import Any, NamedTuple, TypeAlias
 import keras
 import numpy as np
 
+from metisfl_learner.adapters.common import batches_in_order
+
 Examples: TypeAlias = tuple[Any, ...] | Iterable[Any]
 """(x, y) or (x, y, sample_weight), each of arrays; or a tf.data.Dataset, a PyDataset or a DataLoader of PyTorch, with
 batches of their own."""
@@ -76,3 +78,13 @@ def batches_of(examples: Any) -> Iterator[Any]:
     if isinstance(examples, keras.utils.PyDataset):
         return (examples[number] for number in range(examples.num_batches))
     return iter(examples)
+
+
+def in_batches(examples: Examples, size: int) -> Iterator[Any]:
+    """All examples in their order. `size` is for arrays."""
+    if not isinstance(examples, tuple):
+        yield from batches_of(examples)
+        return
+    arrays = keras.tree.map_structure(as_numpy, tuple(part for part in examples if part is not None))
+    for rows in batches_in_order(size_of("test", examples).examples, size):
+        yield keras.tree.map_structure(lambda array, rows=rows: array[rows], arrays)

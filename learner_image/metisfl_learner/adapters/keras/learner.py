@@ -18,6 +18,7 @@ from metisfl_learner.adapters.keras.fitting import Fitting, has_schedule
 from metisfl_learner.adapters.keras.gradients import GradientTerms
 from metisfl_learner.adapters.keras.names import input_names
 from metisfl_learner.adapters.keras.pooling import pooled_sums
+from metisfl_learner.adapters.keras.token_loss import mean_over_tokens
 from metisfl_learner.adapters.keras.weights import array_of, load_weights, named_variables, weights_of
 from metisfl_learner.learner import (
     Array,
@@ -30,6 +31,8 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.pooling import PooledMetrics
+
+_FLOAT16_EPSILON = 1e-3
 
 
 class KerasLearner(Learner):
@@ -98,6 +101,13 @@ class KerasLearner(Learner):
             self.context.warn("AccuracyLeftOut", f"the metric 'accuracy' is not reported: {self._accuracy_fault}")
         if self._kept is None and has_schedule(self.model) and not self.context.evaluator:
             warn_of_restarting_schedule(self.context)
+        if _underflows_in_float16(self.model) and not self.context.evaluator:
+            self.context.warn(
+                "Float16Optimizer",
+                "the model has float16 variables, in which the optimizer's squared gradients become 0, so its steps "
+                "are far too large or NaN; build the model with the policy 'mixed_float16' or 'float32', and load the "
+                "same weights",
+            )
         if any(str(getattr(callback, "monitor", "")).startswith("val_") for callback in self._callbacks):
             self.context.warn(
                 "MonitorUnavailable",
@@ -127,6 +137,8 @@ class KerasLearner(Learner):
         load_weights(self.model, weights)
         size = evaluation_size.batch_size(self.model, self._batch_size)
         logs = self.model.evaluate(**examples.arguments(self._test, size), return_dict=True, verbose=0)
+        if "loss" in logs and (loss := mean_over_tokens(self.model, self._test, size)) is not None:
+            logs["loss"] = loss
         sums = pooled_sums(self.model, self._pooled_metrics, self._test, size)
         return Evaluation(self.test_examples, self._reported(logs), sums=sums)
 
@@ -161,6 +173,13 @@ class KerasLearner(Learner):
             self._terms = GradientTerms(self.model)
         if self._terms is not None:
             self._terms.set(weights, task)
+
+
+def _underflows_in_float16(model: keras.Model) -> bool:
+    """Optimisers such as Adam keep their moments in the variable's dtype, and divide by `epsilon` where these are 0."""
+    optimizer = getattr(model.optimizer, "inner_optimizer", model.optimizer)
+    is_float16 = any(variable.dtype == "float16" for variable in model.trainable_variables)
+    return is_float16 and getattr(optimizer, "epsilon", 1.0) < _FLOAT16_EPSILON
 
 
 def _compact(array: Array) -> Array:

@@ -32,7 +32,6 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
     if compiled is None:
         return None
     plain, weighted = _has_accuracy(compiled._user_metrics), _has_accuracy(compiled._user_weighted_metrics)
-    options = getattr(model.loss, "_fn_kwargs", {})
     if (plain or weighted) and loss_name(model).startswith(("binary", "bce")):
         logits = returns_logits(model)
         remedy = f"use keras.metrics.BinaryAccuracy('accuracy', threshold={0.0 if logits else 0.5})"
@@ -41,7 +40,7 @@ def accuracy_fault(model: keras.Model, examples: Examples) -> str | None:
                 return f"it compares logits with 0.5; {remedy}" if logits else None
             if not np.allclose(y.sum(axis=-1), 1, atol=1e-2):
                 return f"it assumes one class for each example, and the targets are multi-label; {remedy}"
-    ignored = options.get("ignore_class")
+    ignored = ignored_class(model)
     if plain and ignored is not None and not has_mask(model) and any((y == ignored).any() for y in targets(examples)):
         return "it counts ignored labels; use weighted_metrics=['accuracy'], with a sample_weight of 0 for them"
     return None
@@ -51,6 +50,12 @@ def loss_name(model: keras.Model) -> str:
     """In lower case, such as "binary_crossentropy" or "binarycrossentropy"."""
     loss = model.loss
     return str(loss if isinstance(loss, str) else getattr(loss, "__name__", type(loss).__name__)).lower()
+
+
+def ignored_class(model: keras.Model) -> int | None:
+    """The label that the loss leaves out."""
+    ignored: int | None = getattr(model.loss, "_fn_kwargs", {}).get("ignore_class")
+    return ignored
 
 
 def returns_logits(model: keras.Model) -> bool:

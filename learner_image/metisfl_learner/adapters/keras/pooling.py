@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import keras
 import numpy as np
 
-from metisfl_learner.adapters.common import batches_in_order
-from metisfl_learner.adapters.keras.examples import Examples, as_numpy, batches_of, size_of
-from metisfl_learner.adapters.keras.metrics import has_mask, loss_name, returns_logits
+from metisfl_learner.adapters.keras.examples import Examples, as_numpy, in_batches
+from metisfl_learner.adapters.keras.metrics import has_mask, ignored_class, loss_name, returns_logits
 from metisfl_learner.adapters.logits import add_logits
 from metisfl_learner.learner import Array
 from metisfl_learner.pooling import PooledMetrics
@@ -19,7 +18,7 @@ from metisfl_learner.pooling import PooledMetrics
 def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, batch_size: int) -> Mapping[str, Any]:
     """Targets with a sample weight of 0 are left out, and all others count once. Raises ValueError."""
     pooled = PooledMetrics(names)
-    for batch in _batches(examples, batch_size) if names else ():
+    for batch in in_batches(examples, batch_size) if names else ():
         x, y, weights = keras.utils.unpack_x_y_sample_weight(batch)
         outputs = model.predict_on_batch(x)
         if not (hasattr(outputs, "shape") and hasattr(y, "shape")):
@@ -29,7 +28,7 @@ def pooled_sums(model: keras.Model, names: Sequence[str], examples: Examples, ba
             counted = as_numpy(weights) != 0
             counted = counted[..., 0] if counted.ndim > 1 and counted.shape[-1] == 1 else counted
             outputs, targets = outputs[counted], targets[counted]
-        elif outputs.ndim > 2 and has_mask(model) and _ignored_class(model) is None:
+        elif outputs.ndim > 2 and has_mask(model) and ignored_class(model) is None:
             raise ValueError("pooled_metrics cannot see the model's mask: give masked targets a sample_weight of 0")
         if pooled.needs_values:
             pooled.add_values(targets, outputs)
@@ -51,18 +50,4 @@ def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targ
                 )
             targets = targets.argmax(axis=-1)
         scores = outputs if logits else np.log(np.maximum(outputs, keras.config.epsilon()))
-        add_logits(pooled, scores, np.where(targets == _ignored_class(model), -1, targets))
-
-
-def _ignored_class(model: keras.Model) -> int | None:
-    ignored: int | None = getattr(model.loss, "_fn_kwargs", {}).get("ignore_class")
-    return ignored
-
-
-def _batches(examples: Examples, size: int) -> Iterator[Any]:
-    if not isinstance(examples, tuple):
-        yield from batches_of(examples)
-        return
-    arrays = keras.tree.map_structure(as_numpy, tuple(part for part in examples if part is not None))
-    for rows in batches_in_order(size_of("test", examples).examples, size):
-        yield keras.tree.map_structure(lambda array, rows=rows: array[rows], arrays)
+        add_logits(pooled, scores, np.where(targets == ignored_class(model), -1, targets))
