@@ -97,7 +97,10 @@ class LearnerContext:
     training is reproducible. Otherwise, the operating system seeds them."""
 
     all_trainable: bool = field(default=False, kw_only=True)
-    """The federation already has a model, and it has no `not_trainable` tensors."""
+    """The federation's model has no `not_trainable` tensors, or there is no model yet and `plain_mean` is set."""
+
+    plain_mean: bool = field(default=False, kw_only=True)
+    """Every version is a mean of the learners' models, so `not_trainable` has no effect on it."""
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)

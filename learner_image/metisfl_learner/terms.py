@@ -33,6 +33,8 @@ class Terms:
     """`spec.table` as JSON."""
     all_trainable: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it changes when the federation gets its version 0."""
+    plain_mean: bool = field(default=False, compare=False, kw_only=True)
+    """Not compared, as it only decides on a warning."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:
@@ -52,7 +54,8 @@ class Terms:
             earlier_uids=tuple(response.earlier_uids),
             parameters=MappingProxyType(dict(response.parameters)),
             partition=PartitionPlace(response.partition.index, response.partition.count),
-            all_trainable=response.all_trainable,
+            all_trainable=response.all_trainable or not response.HasField("all_trainable"),
+            plain_mean=response.plain_mean,
             evaluator=response.evaluator,
             transport=transport,
             table=response.table,

@@ -271,12 +271,12 @@ def test_client_that_drops_incomplete_batches_is_evaluated(
     assert learner.evaluate_before_training(START, task(batch_size=50)).examples == in_a_task
 
 
-def federate(learner: type[FlowerLearner], output: Path, aggregation: Any, **options: Any) -> Any:
+def federate(learner: type[FlowerLearner], output: Path, aggregation: Any, sites: int = 1, **options: Any) -> Any:
     spec = {
         "learner": {"entrypoint": "unused:Unused"},
         "aggregation": aggregation,
         "termination": {"maxRounds": 2},
-        "learnerGroups": [{"name": "site", "replicas": 1}],
+        "learnerGroups": [{"name": "site", "replicas": sites}],
     }
     federation = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}, "spec": spec}
     return metisfl.run(federation, learner, output=output, progress=False, **options)
@@ -312,8 +312,33 @@ def test_federation_keeps_the_order_and_keeps_buffers_from_the_server_optimizer(
 
 
 def test_federation_that_began_with_trainable_buffers_can_be_resumed(tmp_path: Path) -> None:
+    clipping = {"clipNorm": "100"}
     with pytest.raises(metisfl.RunError, match="ProcessFailed"):
-        federate(with_batch_norm(marks_buffers=False), tmp_path, {})
-    result = federate(with_batch_norm(marks_buffers=True), tmp_path, {}, resume=True)
+        federate(with_batch_norm(marks_buffers=False), tmp_path, clipping)
+    result = federate(with_batch_norm(marks_buffers=True), tmp_path, clipping, resume=True)
     assert result.model["12"] == pytest.approx([0.01] * 3)
     assert [warning.reason for warning in result.warnings] == ["BuffersTrainable"]
+
+
+def of_both_releases(earlier: int) -> type[FlowerLearner]:
+    """Site `earlier` has the layout of earlier releases. Site 0 makes version 0."""
+
+    class Site(with_batch_norm(marks_buffers=True)):
+        def __init__(self, context: LearnerContext) -> None:
+            super().__init__(context)
+            if context.partition.index == earlier:
+                self.not_trainable = []
+
+    return Site
+
+
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_learners_of_earlier_releases_take_part_in_a_plain_mean(tmp_path: Path, earlier: int) -> None:
+    result = federate(of_both_releases(earlier), tmp_path, {}, sites=2)
+    assert result.model["12"] == pytest.approx([0.01] * 3)
+    assert not result.warnings
+
+
+def test_refusal_of_an_earlier_release_says_what_to_do(tmp_path: Path) -> None:
+    with pytest.raises(metisfl.RunError, match=r"upgrade all learners.*self\.not_trainable = \[\]"):
+        federate(of_both_releases(1), tmp_path, {"serverOptimizer": {"type": "Momentum"}}, sites=2)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -30,6 +30,10 @@ _ACTIVITIES = {
     pb.ACTIVITY_UNRESPONSIVE: "Unresponsive",
 }
 _WORK = frozenset({pb.ACTIVITY_INITIALISING, pb.ACTIVITY_DOWNLOADING, pb.ACTIVITY_EVALUATING, pb.ACTIVITY_TRAINING})
+_BUFFERS_REMEDY = (
+    "earlier releases of FlowerLearner declare buffers as trainable: upgrade all learners, or start a new federation "
+    "with `self.not_trainable = []` at the end of your class's constructor"
+)
 
 
 @dataclass(eq=False)
@@ -289,6 +293,8 @@ class Connections:
         differences = unsent.difference(beside) or expected.difference(layout)
         if not differences:
             return None
+        if learner.framework == "flower" and _only_flags_differ(expected, layout):
+            differences = [differences[0], _BUFFERS_REMEDY]
         return "this learner's model has another layout than the federation's: " + "; ".join(differences)
 
     def ties_are_known(self, asked: str) -> bool:
@@ -309,6 +315,12 @@ class Connections:
         stream = self._streams.pop(learner.id, None)
         if stream is not None:
             stream.outbox.put_nowait(why)
+
+
+def _only_flags_differ(one: Layout, other: Layout) -> bool:
+    """Whether the layouts have the same tensors, but not the same trainable ones."""
+    first, second = ([replace(tensor, trainable=True) for tensor in each.tensors] for each in (one, other))
+    return one != other and first == second
 
 
 def _is_ready(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:

@@ -28,6 +28,7 @@ def request_routes(conductor: Conductor) -> APIRouter:
         return TensorsDocument(
             sent=[tensor.name for tensor in committed.layout.tensors],
             not_trainable=[tensor.name for tensor in committed.layout.tensors if not tensor.trainable],
+            frameworks=sorted({learner.framework for learner in conductor.registry.learners.values()} - {""}),
             frozen=[tensor.name for tensor in frozen.layout.tensors] if frozen else [],
             ties=dict(committed.unsent.ties),
             declared=[tensor.name for tensor in declared.tensors] if declared else [],

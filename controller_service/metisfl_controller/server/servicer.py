@@ -15,7 +15,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from metisfl.federation.inheritance import inherited_settings
-from metisfl.federation.terms import differential_privacy_of, secure_aggregation_of, table_of
+from metisfl.federation.terms import differential_privacy_of, is_plain_mean, secure_aggregation_of, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.input_names import InputNames
@@ -66,7 +66,7 @@ class Servicer:
             self._audit.record(Action.JOIN_REFUSED, name, context.peer(), str(error))
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
         self._audit.record(Action.JOINED, name, context.peer())
-        layout = self._conductor.committed.layout
+        layout, plain_mean = self._conductor.committed.layout, is_plain_mean(self._conductor.federation.spec)
         terms = pb.JoinResponse(
             learner_id=learner.id,
             lease=pb.Lease(
@@ -79,7 +79,8 @@ class Servicer:
             federation=self._conductor.federation.metadata.name,
             federation_uid=self._conductor.uid,
             earlier_uids=self._conductor.committed.store.earlier_uids,
-            all_trainable=layout is not None and all(tensor.trainable for tensor in layout.tensors),
+            all_trainable=plain_mean if layout is None else all(tensor.trainable for tensor in layout.tensors),
+            plain_mean=plain_mean,
             evaluator=learner.evaluator,
             capabilities=announced(),
             table=table_of(self._conductor.federation.spec),

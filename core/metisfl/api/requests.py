@@ -100,6 +100,7 @@ class TensorsDocument(_Document):
 
     sent: list[str] = Field(description="In each round")
     not_trainable: list[str] = Field(default=[], description="Those of them that are not trained")
+    frameworks: list[str] = Field(default=[], description="The frameworks of the learners that have joined")
     frozen: list[str] = Field(default=[], description="They never change, and are sent once")
     ties: dict[str, str] = Field(default={}, description="From second names, which are not sent, to first ones")
     declared: list[str] = Field(

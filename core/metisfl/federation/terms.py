@@ -6,6 +6,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
+from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import (
     CONTROL_VARIATES,
@@ -76,6 +77,22 @@ def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.Diffe
         delta=float(privacy.delta),
         clip_norm=float(privacy.clip_norm),
         noise_multiplier=float(privacy.noise_multiplier or 0),
+    )
+
+
+def is_plain_mean(spec: FederationSpec) -> bool:
+    """Whether every version is a mean of the learners' models, so that trainable and other tensors are treated alike.
+    A group does not know what its parent does, so this is false on both sides of an aggregator."""
+    aggregation = spec.aggregation
+    return (
+        aggregation.rule in (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE, AggregationRule.FED_REC)
+        and aggregation.server_optimizer.type is ServerOptimizerType.NONE
+        and aggregation.clip_norm is None
+        and Codec(spec.transport.codec) is Codec.FLOAT32
+        and not spec.protocol.outlives_versions
+        and spec.differential_privacy is None
+        and spec.parent is None
+        and not any(group.aggregator for group in spec.learner_groups)
     )
 
 

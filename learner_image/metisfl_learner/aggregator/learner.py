@@ -55,7 +55,8 @@ class Aggregator(Learner):
         self._tensors = tensors = self._group.call(self._controller.tensors)
         self.ties = {**tensors.ties, **tensors.declared_ties}
         self.input_names = InputNames.from_json(tensors.input_names).lists
-        untrained = set(tensors.not_trainable)
+        # Like a FlowerLearner that is connected to the parent itself.
+        untrained = set() if context.all_trainable and "flower" in tensors.frameworks else set(tensors.not_trainable)
         self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
         # Earlier releases removed a group's version 0 like any other old version.
         self.has_untrained_weights = any(model.version == 0 for model in self._group.call(self._controller.models))

@@ -134,6 +134,7 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         timeline=Timeline(terms.earlier_uids),
         tables=TableAccess(terms.table),
         all_trainable=terms.all_trainable,
+        plain_mean=terms.plain_mean,
     )
     return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 

@@ -55,6 +55,8 @@ async def test_a_requested_round_returns_the_weighted_means_of_updates_and_metri
             "ties": {},
             "declared": list(MODEL),
             "declaredTies": {},
+            "frameworks": ["numpy"],
+            "inputNames": "{}",
         }
         for number in range(2):
             given, updates, weights = drawn(rng), [drawn(rng), drawn(rng)], rng.integers(1, 1000, 2)

@@ -9,6 +9,7 @@ from metisfl_learner.terms import Terms
 USUAL = {"codec": model_pb2.CODEC_FLOAT32, "topk_fraction": 0.5}
 CONNECTION = {
     "all_trainable": True,
+    "plain_mean": True,
     "group_settings": "{}",
     "lease": pb.Lease(id="other"),
     "capabilities": [pb.CAPABILITY_IDENTITY_KEYS],
@@ -46,3 +47,8 @@ def test_every_field_of_the_response_is_part_of_the_terms(name):
 
 def test_a_new_lease_and_an_upgraded_controller_leave_the_terms_equal():
     assert terms(**OTHER, **CONNECTION) == terms(**OTHER)
+
+
+def test_controllers_of_earlier_releases_expect_trainable_buffers() -> None:
+    assert Terms.of(pb.JoinResponse(**USUAL)).all_trainable
+    assert not Terms.of(pb.JoinResponse(**USUAL, all_trainable=False)).all_trainable

@@ -350,6 +350,7 @@ class JoinResponse(_message.Message):
     SECURE_AGGREGATION_FIELD_NUMBER: _builtins.int
     EARLIER_UIDS_FIELD_NUMBER: _builtins.int
     ALL_TRAINABLE_FIELD_NUMBER: _builtins.int
+    PLAIN_MEAN_FIELD_NUMBER: _builtins.int
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
     DIFFERENTIAL_PRIVACY_FIELD_NUMBER: _builtins.int
     TABLE_FIELD_NUMBER: _builtins.int
@@ -371,7 +372,11 @@ class JoinResponse(_message.Message):
     evaluator: _builtins.bool
     """This learner only evaluates, and needs no training data."""
     all_trainable: _builtins.bool
-    """The federation has a model, and all of its tensors are trainable. Earlier releases sent Flower's buffers like that."""
+    """Flower's buffers are to be declared as trainable, as earlier releases do: the federation's model has only trainable
+    tensors, or there is no model yet and plain_mean is set. Controllers of those releases leave it out.
+    """
+    plain_mean: _builtins.bool
+    """Every version is a mean of the learners' models, so it makes no difference which tensors are trainable."""
     group_settings: _builtins.str
     """For aggregators: the fields of the spec that their groups inherit, as a JSON object from paths such as
     "aggregation.clipNorm" to values (metisfl.federation.inheritance).
@@ -421,16 +426,19 @@ class JoinResponse(_message.Message):
         capabilities: _abc.Iterable[Global___Capability.ValueType] | None = ...,
         secure_aggregation: Global___SecureAggregation | None = ...,
         earlier_uids: _abc.Iterable[_builtins.str] | None = ...,
-        all_trainable: _builtins.bool = ...,
+        all_trainable: _builtins.bool | None = ...,
+        plain_mean: _builtins.bool = ...,
         group_settings: _builtins.str = ...,
         differential_privacy: Global___DifferentialPrivacy | None = ...,
         table: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["differential_privacy", b"differential_privacy", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
+    _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__all_trainable) -> _WhichOneofReturnType__all_trainable | None: ...
 
 Global___JoinResponse: _TypeAlias = JoinResponse  # noqa: Y015
 

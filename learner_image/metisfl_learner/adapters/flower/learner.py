@@ -70,13 +70,15 @@ class FlowerLearner(Learner):
         if not self._weights:
             raise ValueError("there is no model to begin with: give `weights`, such as the state_dict of a new model")
         self.not_trainable = buffers(self._weights, not_trainable)
-        if self.not_trainable and context.all_trainable:
-            self.not_trainable = []
+        if self.not_trainable and context.all_trainable and not context.plain_mean:
             context.warn(
                 "BuffersTrainable",
                 "this federation began with a model whose buffers count as parameters, so a server optimizer or a "
                 "lossy codec would change them; to use those, start a new federation with this model as initialModel",
             )
+        if context.all_trainable:
+            # The layout of earlier releases, whose learners can then take part.
+            self.not_trainable = []
         self.test_examples = self._evaluation(self._weights).examples
 
     def initial_weights(self) -> Weights:
