@@ -73,6 +73,7 @@ class BatchLoss:
     def __init__(self, function: LossFunction | None, warn: Warn) -> None:
         self._function = function
         self._default = DefaultLoss(warn)
+        self._warn = warn
         self._shapes_fit = False
         self.ignored_label = IGNORED
         """That of the last batch."""
@@ -90,7 +91,19 @@ class BatchLoss:
             value = function(outputs, targets)
         loss = Loss(value, calls.only)
         self.ignored_label = loss.ignored_label
+        if _is_sum(function, loss):
+            self._warn(
+                "LossIsSum",
+                "the loss has reduction='sum', and the learner expects a mean: the reported loss grows with the batch "
+                "size, and micro_batch_size makes the gradients too small. Use reduction='mean'",
+            )
         return loss
+
+
+def _is_sum(function: LossFunction, loss: Loss) -> bool:
+    """Known for PyTorch's loss modules, and for functions that return one of its classification losses."""
+    call = loss.whole_call
+    return (getattr(function, "reduction", None) if call is None else call.options.get("reduction")) == "sum"
 
 
 def refuse_broadcasting(loss: LossFunction, outputs: Any, targets: Any) -> None:

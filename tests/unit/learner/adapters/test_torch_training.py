@@ -47,6 +47,21 @@ def test_batch_norm_in_micro_batches_is_reported(make_context):
 
 
 @pytest.mark.parametrize(
+    ("loss", "targets", "is_sum"),
+    [
+        (nn.MSELoss(reduction="sum"), INPUTS, True),
+        (lambda out, y: nn.functional.cross_entropy(out, y, reduction="sum"), LABELS, True),
+        (lambda out, y: nn.functional.cross_entropy(out, y, reduction="sum") / len(y), LABELS, False),
+        (nn.MSELoss(), INPUTS, False),
+    ],
+)
+def test_a_summed_loss_is_reported(make_context, loss, targets, is_sum):
+    learner = TorchLearner(make_context(), nn.Linear(4, 4), (INPUTS, targets), None, loss)
+    learner.check_one_batch()
+    assert ("LossIsSum" in learner.context.warnings.messages) == is_sum
+
+
+@pytest.mark.parametrize(
     ("stored", "steps_by_round"), [(True, {1: 2, 4: 5, 5: 3}), (False, dict.fromkeys(range(1, 6), 2))]
 )
 def test_steps_continue_through_an_ordered_loader_after_restarts(make_context, tmp_path, stored, steps_by_round):
