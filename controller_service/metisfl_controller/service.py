@@ -147,6 +147,8 @@ async def create_conductor(
         learner_state=learner_state(aggregation),
         federation=federation,
         keep_initial=federation.spec.parent is not None,
+        continue_before=settings.continue_before,
+        source_sha256=settings.source_sha256,
     )
     if store.lost:
         log.warning("the files of model versions %s are missing", ", ".join(map(str, store.lost)))

@@ -110,6 +110,12 @@ class ControllerVariable(Variable):
         "`true`: take over a state directory of another federation, with its models and history",
         "`false`",
     )
+    CONTINUE_BEFORE = (
+        "METISFL_CONTINUE_BEFORE",
+        "time in seconds since the epoch: a run that has ended before it continues from its last version",
+        "none: a run that has ended stays so",
+    )
+    SOURCE_SHA256 = "METISFL_SOURCE_SHA256", "digest of the code that all learners run, for the history and the lineage"
     CHECKPOINTS = (
         "METISFL_CHECKPOINTS",
         "`false`: write no model versions to disk after the initial one, for benchmarks; a restart starts training "

@@ -80,7 +80,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
     "pooled": _outside_of_spec("no", "yes"),
     "best": {"no": {}, "yes": {"evaluation.best": {"metric": "score", "goal": "Maximise"}}},
     "fault": _outside_of_spec("no", "failing", "slow"),
-    "interruption": _outside_of_spec("no", "resume", "restore"),
+    "interruption": _outside_of_spec("no", "resume", "restore", "more-rounds"),
 }
 """For each factor, its values and the fields of `spec` that they set. The first value goes with everything."""
 

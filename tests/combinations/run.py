@@ -35,14 +35,20 @@ def run(plan: Plan, folder: Path) -> None:
     _write_inputs(plan, folder)
     options = _run_until_interruption(plan, folder) if plan.has("interruption") else []
     with _running(plan, folder, *options) as commands:
-        _wait(commands, lambda: all(command.exit_status == 0 for command in commands), "the end of the run")
+        _wait_for_end(commands)
 
 
 def _run_until_interruption(plan: Plan, folder: Path) -> list[str]:
-    """Kills all processes in the middle of a round. Returns the options that continue the run."""
+    """Kills all processes in the middle of a round, or lets a shorter run complete. Returns the options that continue
+    the run."""
     journal, output, restoring = Journal(folder), folder / "out", plan.row["interruption"] == "restore"
-    with _running(plan, folder) as commands:
-        _wait(commands, Schedule(plan, journal).interruption_is_due, f"round {plan.interrupted_round}")
+    shorter = ["--set", f"termination.maxRounds={plan.interrupted_round - 1}"]
+    completes = plan.row["interruption"] == "more-rounds"
+    with _running(plan, folder, *(shorter if completes else [])) as commands:
+        if completes:
+            _wait_for_end(commands)
+        else:
+            _wait(commands, Schedule(plan, journal).interruption_is_due, f"round {plan.interrupted_round}")
         if restoring:
             (folder / "archive.tar").write_bytes(_export(output))
     journal.mark_continued()
@@ -80,6 +86,10 @@ def _join_options(plan: Plan, member: str) -> list[str]:
     if plan.has("policy"):
         options += ["--policy", "policy.yaml"]
     return options
+
+
+def _wait_for_end(commands: list[Process]) -> None:
+    _wait(commands, lambda: all(command.exit_status == 0 for command in commands), "the end of the run")
 
 
 def _wait(commands: list[Process], condition: Callable[[], bool], what: str) -> None:

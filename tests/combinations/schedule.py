@@ -29,7 +29,7 @@ class Schedule:
     def before_training(self, learner: str, task: TrainingTask) -> None:
         """Returns when the learner may train. Raises TaskCancelled, or the error of a failing learner."""
         self.journal.write("asked", learner, round=task.round)
-        if self.plan.has("interruption") and not self.journal.continued:
+        if self.plan.row["interruption"] in ("resume", "restore") and not self.journal.continued:
             self._wait_for_interruption(learner, task)
         if self.plan.has("fault") and learner == self.plan.faulty_learner:
             self._inflict_fault(learner, task)

@@ -89,7 +89,8 @@ spec:
                     required: &id005
                     - name
                     type: object
-                    description: Python code to mount in addition to the code in the image.
+                    description: Python code in addition to the code in the image. An edit of its ConfigMap replaces all pods.
+                      `metisfl submit` sets this field.
                   parameters:
                     description: Strings that are passed to the class. Parameters of a learner group override these.
                     maxProperties: 64
@@ -908,7 +909,7 @@ spec:
                   maxRounds:
                     default: 10
                     description: Number of committed rounds after which the federation is complete. With protocol Asynchronous,
-                      the number of model versions.
+                      the number of model versions. Raise it to continue a federation that has reached it.
                     maximum: 1000000
                     minimum: 1
                     type: integer
@@ -916,7 +917,14 @@ spec:
                     maximum: 31536000
                     minimum: 1
                     type: integer
-                    description: Maximum wall-clock time since the first round began. A round that is still open is then abandoned.
+                    description: Maximum wall-clock time since the first round began, including time in which the federation
+                      was suspended. A round that is still open is then abandoned.
+                  maxActiveSeconds:
+                    maximum: 31536000
+                    minimum: 1
+                    type: integer
+                    description: Like maxDurationSeconds, but without the time in which the federation was suspended, paused
+                      or ended, or had no controller.
                   targetMetric:
                     description: End the federation when model versions reach a target value. Set exactly one of atLeast and
                       atMost.
@@ -1032,7 +1040,7 @@ spec:
                             type: object
                             description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                             x-kubernetes-preserve-unknown-fields: true
-                        required: &id003
+                        required: &id004
                         - name
                         type: object
                       maxItems: 64
@@ -1117,6 +1125,18 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                       type: string
                       description: RuntimeClass of the pods, such as nvidia.
+                    schedulerName:
+                      maxLength: 253
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      type: string
+                      description: Scheduler of the pods, such as volcano. By default, the cluster's default scheduler.
+                    securityContext:
+                      maxProperties: 64
+                      type: object
+                      description: 'Security context of the pods, as in a pod. Each of its fields replaces the operator''s
+                        value, and the others stay. For example, to read a volume of a certain group: {supplementalGroups:
+                        [2000]}. Containers never run as root.'
+                      x-kubernetes-preserve-unknown-fields: true
                     serviceAccountName:
                       maxLength: 63
                       minLength: 1
@@ -1134,7 +1154,7 @@ spec:
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
-                        required: &id004
+                        required: &id003
                         - name
                         type: object
                       maxItems: 8
@@ -1192,6 +1212,50 @@ spec:
                             type: integer
                           maxItems: 2
                           type: array
+                        resources:
+                          maxProperties: 64
+                          type: object
+                          description: Resource requests and limits of the aggregator's container. By default, the group's
+                            values for cpu, memory and ephemeral-storage. The group's controller, which runs in the same pod,
+                            has those of spec.controller.
+                          x-kubernetes-preserve-unknown-fields: true
+                        imagePullSecrets:
+                          items:
+                            properties:
+                              name:
+                                description: Name of a Secret of type kubernetes.io/dockerconfigjson in the same namespace.
+                                maxLength: 63
+                                minLength: 1
+                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                type: string
+                            required: *id003
+                            type: object
+                          maxItems: 8
+                          type: array
+                          description: Secrets for pulling the aggregator's image, which is the group's, in addition to those
+                            of spec.controller. By default, those of the group.
+                        nodeSelector:
+                          maxProperties: 32
+                          type: object
+                          description: Labels that a node must have to run the aggregator. This, affinity and tolerations
+                            are by default the group's, or those of spec.controller if the group sets none of the three.
+                          additionalProperties:
+                            maxLength: 63
+                            pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
+                            type: string
+                        affinity:
+                          maxProperties: 64
+                          type: object
+                          description: Affinity rules for scheduling the aggregator, as in a pod.
+                          x-kubernetes-preserve-unknown-fields: true
+                        tolerations:
+                          items:
+                            maxProperties: 64
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 32
+                          type: array
+                          description: Node taints that the aggregator tolerates, as in a pod.
                       required:
                       - learners
                       type: object
@@ -1276,7 +1340,7 @@ spec:
                           type: object
                           description: Source of the value, such as a Secret, a ConfigMap or a field, as in a pod.
                           x-kubernetes-preserve-unknown-fields: true
-                      required: *id003
+                      required: *id004
                       type: object
                     maxItems: 64
                     type: array
@@ -1360,6 +1424,18 @@ spec:
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
                     description: RuntimeClass of the pods, such as nvidia.
+                  schedulerName:
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    type: string
+                    description: Scheduler of the pods, such as volcano. By default, the cluster's default scheduler.
+                  securityContext:
+                    maxProperties: 64
+                    type: object
+                    description: 'Security context of the pods, as in a pod. Each of its fields replaces the operator''s value,
+                      and the others stay. For example, to read a volume of a certain group: {supplementalGroups: [2000]}.
+                      Containers never run as root.'
+                    x-kubernetes-preserve-unknown-fields: true
                   serviceAccountName:
                     maxLength: 63
                     minLength: 1
@@ -1377,7 +1453,7 @@ spec:
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                           type: string
-                      required: *id004
+                      required: *id003
                       type: object
                     maxItems: 8
                     type: array
@@ -1420,6 +1496,12 @@ spec:
                       waits for the federation to end. This only saves time: an evicted controller continues on another node
                       after its last committed round.'
                     type: boolean
+                  aggregatorResources:
+                    maxProperties: 64
+                    type: object
+                    description: Resources of the aggregator's container in the federation of a group (spec.parent). The operator
+                      sets this from the parent's learnerGroups[].aggregator.resources.
+                    x-kubernetes-preserve-unknown-fields: true
                   expose:
                     description: How learners outside of the cluster reach the controller's gRPC port. The REST API is never
                       exposed.
@@ -1895,12 +1977,18 @@ spec:
               suspend:
                 default: false
                 description: Stop all pods and keep the volume. When this is set to false again, training continues at the
-                  same round. A federation that is created suspended, as queues such as Kueue do, starts no pods until then.
+                  same round. A federation that is created suspended starts no pods until then.
                 type: boolean
+              retryRequestedAt:
+                maxLength: 64
+                minLength: 1
+                type: string
+                description: Set this to a new value, such as the current time, to continue a failed federation from its last
+                  version. `metisfl retry` does that. A federation that has not failed ignores it.
               managedBy:
                 default: metisfl.dev/operator
                 description: Name of the manager responsible for this object. With any value other than the default, such
-                  as kueue.x-k8s.io/multikueue, this operator ignores the object and does not update its status.
+                  as example.org/dispatcher, this operator ignores the object and does not update its status.
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                 type: string
@@ -1909,7 +1997,7 @@ spec:
                 minimum: 0
                 type: integer
                 description: How long after its end the controller's pod and Services are deleted. The Federation and its
-                  volume are kept.
+                  volume are kept. Remove or raise this value to start the controller again, for example to fetch the model.
             required:
             - learner
             - learnerGroups

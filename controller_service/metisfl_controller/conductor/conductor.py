@@ -27,6 +27,7 @@ from metisfl_controller.aggregation.noisy import effective_aggregation
 from metisfl_controller.aggregation.registry import kernels_of, usual_kernels
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.active_time import ActiveTime
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
@@ -170,6 +171,7 @@ class Conductor:
             clock(),
             self.privacy.plan_round,
         )
+        self._active_time = ActiveTime(self.machine, committed)
         self.requests = RoundRequests(
             requested, self.machine, self._versions, self._handle, self._background, clock, log
         )
@@ -264,6 +266,8 @@ class Conductor:
             self.tick()
             if self.committed.warnings.has_new_entries:
                 self._background.start(self.committed.save_warnings())
+            if self._active_time.is_due:
+                self._background.start(self._active_time.save())
             update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
 
     def tick(self) -> None:
@@ -281,6 +285,7 @@ class Conductor:
             self._given_model.cancel()
         self.validator.close()
         self._background.start(self.committed.save_warnings())
+        self._background.start(self._active_time.save())
         await self._background.finish(CLOSE_SECONDS)
         if self.update_writer is not None:
             await self.update_writer.close(CLOSE_SECONDS)
@@ -479,6 +484,7 @@ class Conductor:
         if command.complete:
             await self.committed.warn_if_best_is_missing()
         self.monitor.before_end()
+        await self._active_time.before_end(command.reason)
         self.delivering = True
         await self.committed.record_outcome(outcome)
         await asyncio.gather(self.delivery.finish(), self._trackers.finish())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import zip_longest
@@ -88,7 +89,8 @@ class RequestedRound:
             self.record = (await committed.in_store(lambda: committed.store.rounds(base, 1)))[0]
             if self.asked.planned_rounds is not None:
                 self.spent = await committed.in_store(committed.store.privacy.newest)
-        self.failure, self.ended = ended.failure, True
+        # The parent shows the message, and each of its rounds is two versions here.
+        self.failure, self.ended = re.sub(r"^round [0-9]+:", f"round {self.asked.round}:", ended.failure), True
 
     def document(self, committed: CommittedState, status: RoundStatus | None) -> RequestedRoundDocument:
         """`status`: that of the current round."""

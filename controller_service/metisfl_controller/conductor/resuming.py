@@ -16,6 +16,7 @@ async def load(committed: CommittedState, protocol: ProtocolSpec) -> Resumed:
     return Resumed(
         version=version,
         started_at=snapshot.started_at,
+        active_seconds=await committed.in_store(committed.store.active_seconds),
         ended=snapshot.outcome is not None,
         observed=committed.observed,
         learners=committed.learners,

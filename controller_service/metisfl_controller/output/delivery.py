@@ -264,6 +264,7 @@ class Delivery:
             frozenset(target.delivered),
             committed.best,
             await committed.in_store(committed.store.privacy.epsilons),
+            await committed.in_store(committed.store.sources),
         )
         async with asyncio.timeout(_write_seconds(len(text))):
             if target.readable:

@@ -16,6 +16,7 @@ from metisfl.extensions.loading import load_all
 from metisfl.spec import FederationSpec
 from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.state.records import Outcome, RoundRecord, StoredVersion
+from metisfl_controller.state.sources import Source
 
 LINEAGE_FILE = "lineage.json"
 
@@ -31,6 +32,7 @@ def lineage(
     delivered: Iterable[int],
     best: BestVersion | None = None,
     epsilons: Mapping[int, float] = MappingProxyType({}),
+    sources: Iterable[Source] = (),
 ) -> bytes:
     """The file as JSON text. Versions at the destination have the key `file`. `published` names the published
     version, and `best` the best one. `epsilons`: with differential privacy, what had been spent at each version."""
@@ -42,6 +44,7 @@ def lineage(
         "specSha256": spec_digest(spec),
         **({"codeSha256": code} if (code := load_all(spec)) else {}),
         **({"differentialPrivacy": privacy.model_dump(mode="json", by_alias=True)} if privacy else {}),
+        "sources": [{"firstRound": source.first_round, "sha256": source.sha256 or None} for source in sources],
         "published": outcome.published_version if outcome else None,
         "best": best and best.model_dump(),
         "outcome": outcome and {"state": outcome.state, "reason": outcome.reason, "message": outcome.message},

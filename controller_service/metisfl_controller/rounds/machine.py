@@ -57,6 +57,8 @@ class Machine:
         self.phase = resumed.phase
         self.version = resumed.version
         self.started_at = resumed.started_at
+        self.active_seconds = resumed.active_seconds
+        """Time since the first round began, without that in which the run was paused, ended or had no controller."""
         self._out: list[m.Command] = []
         self._learners = Learners(
             federation, incarnation, resumed.version, self._out.append, Selector(plan.selection, resumed.learners)
@@ -109,6 +111,9 @@ class Machine:
 
     def handle(self, event: m.Event, now: float) -> list[m.Command]:
         """Process an event at time `now` (seconds, never decreasing). Returns the commands to execute."""
+        idle = self.phase is Phase.ENDED or (self.paused and self.phase is Phase.BETWEEN)
+        if self.started_at is not None and not idle:
+            self.active_seconds += now - self._now
         self._now = now
         self._learners.selector.observe(event)
         if self.phase is not Phase.ENDED:
@@ -425,7 +430,7 @@ class Machine:
         """Why the run must end now with its newest version; None if it continues."""
         if self._stopped:
             return Conclusion(RunReason.STOPPED, f"a user stopped the run at version {self.version}")
-        return self._budget_spent or self.termination.by_time(self.started_at, self._now)
+        return self._budget_spent or self.termination.by_time(self.started_at, self._now, self.active_seconds)
 
     def _why_wait(self) -> str:
         if self.why_idle:

@@ -41,6 +41,7 @@ class Resumed:
 
     version: int | None = None
     started_at: float | None = None
+    active_seconds: float = 0.0
     ended: bool = False
     observed: Sequence[Observed] = ()
     """Conclusive metrics of earlier versions, oldest first."""

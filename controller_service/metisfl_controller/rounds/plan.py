@@ -51,6 +51,7 @@ class Plan:
 
     evaluate_every: int = 1
     max_duration: float | None = None
+    max_active: float | None = None
     target: Target | None = None
     plateau: Plateau | None = None
     too_few_learners: float | None = None
@@ -128,6 +129,7 @@ class Plan:
             group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
             revoked=frozenset(spec.security.revoked),
             max_duration=termination.max_duration_seconds,
+            max_active=termination.max_active_seconds,
             target=_target(termination.target_metric),
             plateau=_plateau(termination.plateau),
             too_few_learners=termination.too_few_learners_seconds,
@@ -143,6 +145,7 @@ class Plan:
             max_rounds=sys.maxsize,
             max_attempts=1,
             max_duration=None,
+            max_active=None,
             target=None,
             plateau=None,
             too_few_learners=None,

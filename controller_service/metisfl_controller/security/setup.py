@@ -103,9 +103,5 @@ def _group_sizes(spec: FederationSpec) -> dict[str, int]:
 
 
 def _announced(settings: Settings, spec: FederationSpec) -> frozenset[str]:
-    """Groups whose pods the operator announces."""
-    return frozenset(
-        group.name
-        for group in spec.learner_groups
-        if settings.announced_pods and not (group.external or group.aggregator)
-    )
+    """Groups whose pods the operator announces. For an aggregator, it announces the Federation of its group."""
+    return frozenset(group.name for group in spec.learner_groups if settings.announced_pods and not group.external)

@@ -32,6 +32,7 @@ from metisfl_controller.state.frozen_replacement import finish_replacement, repl
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
+from metisfl_controller.state.sources import Source
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
 
@@ -96,6 +97,7 @@ class CommittedState:
             self.warnings.add(WarningReason.SETTINGS_CHANGED, "; ".join(self.store.changed_fields))
             await self.save_warnings()
         await self.find_best()
+        self._warn_of_changed_code(await self.in_store(self.store.sources))
         self.version_metrics = await self.in_store(self.store.metrics)
         self.evaluator_metrics = await self.in_store(lambda: self.store.metrics(MetricSource.EVALUATORS))
         for source in MetricSource:
@@ -107,6 +109,14 @@ class CommittedState:
         for record in await self.in_store(self.store.rounds):
             self._count(record)
         return snapshot
+
+    def _warn_of_changed_code(self, sources: list[Source]) -> None:
+        known = [source for source in sources if source.sha256]
+        if len(known) < 2:
+            self.warnings.withdraw(WarningReason.CODE_CHANGED, "")
+            return
+        editions = ", ".join(f"{source.sha256[:10]} from round {source.first_round}" for source in known)
+        self.warnings.add(WarningReason.CODE_CHANGED, f"the learners' code has changed during the run: {editions}")
 
     async def read_latest(self) -> Buffer:
         """Read the newest version from its file. Raises StateError."""

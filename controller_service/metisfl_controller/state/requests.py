@@ -35,5 +35,10 @@ def read_request(directory: Path, newest: int | None) -> StoredRequest | None:
     return found if newest is not None and found.base_version <= newest else None
 
 
+def forget_request(directory: Path) -> None:
+    """The group trains again if the request is repeated. Raises OSError."""
+    _file(directory).unlink(missing_ok=True)
+
+
 def _file(directory: Path) -> Path:
     return directory / "request.json"

@@ -149,3 +149,15 @@ CREATE TABLE IF NOT EXISTS privacy_spent (
   divergences TEXT NOT NULL,
   renyi_order REAL  -- at which the controller enforces the budget; NULL if the learners do
 );
+
+-- How long the federation has been active, see termination.maxActiveSeconds.
+CREATE TABLE IF NOT EXISTS active_time (
+  id      INTEGER PRIMARY KEY CHECK (id = 1),
+  seconds REAL NOT NULL
+);
+
+-- The learners' code, by the first round that it trained. sha256 is empty if the code is unknown.
+CREATE TABLE IF NOT EXISTS sources (
+  first_round INTEGER PRIMARY KEY,
+  sha256      TEXT NOT NULL
+);

@@ -52,7 +52,9 @@ from metisfl_controller.state.records import (
     StateError,
     StoredVersion,
 )
+from metisfl_controller.state.requests import forget_request
 from metisfl_controller.state.rule_states import RuleStates, StoredState
+from metisfl_controller.state.sources import Source, read_sources, record_source
 from metisfl_controller.state.version_table import VersionTable
 from metisfl_controller.state.warnings import read_warnings, write_warnings
 
@@ -73,6 +75,8 @@ class Store:
     The files of the newest `keep_versions` versions are kept, and that of the best one according to `best_by`. Changes
     take effect with the next commit. With `keep_initial`, version 0 is kept too: it is the only model of a group that
     may be sent without masks.
+
+    A run that has ended before the time `continue_before` continues. `source_sha256`: the learners' code, if known.
     """
 
     def __init__(
@@ -87,6 +91,8 @@ class Store:
         learner_state: Set[str] = frozenset(),
         federation: Federation | None = None,
         keep_initial: bool = False,
+        continue_before: float | None = None,
+        source_sha256: str = "",
     ) -> None:
         self.directory = directory
         self.keep_versions = keep_versions
@@ -110,6 +116,7 @@ class Store:
         try:
             self._open(uid, maker, learner_state)
             self._start(uid, name, adopt, federation)
+            self._continue(continue_before, source_sha256)
             rows = self._database.execute("SELECT uid FROM earlier_uids ORDER BY id DESC")
             self.earlier_uids: list[str] = [earlier for (earlier,) in rows]
             """The federations whose state this one has adopted, newest first."""
@@ -153,6 +160,7 @@ class Store:
                     "message = '', completed_at = NULL, published_version = NULL",
                     (uid, name),
                 )
+                self._database.execute("DELETE FROM active_time")
                 self._rule_states.adopt()
                 self._masked_sums.forget()
                 # Certificates of the other federation would keep learners with the same names from enrolling.
@@ -181,6 +189,20 @@ class Store:
                 self._database.execute(f"DELETE FROM {table} > {last}")
             self._database.execute(f"DELETE FROM rule_states WHERE version > {last}")
             self._database.execute(f"DELETE FROM versions WHERE version > {last}")
+        self._masked_sums.clean()
+
+    def _continue(self, before: float | None, source_sha256: str) -> None:
+        with self._transaction():
+            reopened = self._database.execute(
+                "UPDATE federation SET state = '', reason = '', message = '', completed_at = NULL, "
+                "published_version = NULL WHERE completed_at < ?",
+                (before,),
+            ).rowcount
+            running = self._one("SELECT 1 FROM federation WHERE state = ''") is not None
+            if (running and record_source(self._database, source_sha256)) or reopened:
+                # All learners are new, so the open round begins again.
+                self._masked_sums.discard_content()
+                forget_request(self.directory)
         self._masked_sums.clean()
 
     def _record_fixed_fields(self, federation: Federation, *, adopted: bool) -> None:
@@ -224,6 +246,17 @@ class Store:
             started_at=started_at,
             outcome=Outcome(state, reason, message, completed_at, published) if state else None,
         )
+
+    def active_seconds(self) -> float:
+        """How long the federation has been active. Without a record, the time until its last round ended."""
+        row = self._one(
+            "SELECT coalesce((SELECT seconds FROM active_time), (SELECT max(ended_at) FROM rounds) - started_at, 0) "
+            "FROM federation"
+        )
+        return max(0.0, float(row[0])) if row else 0.0
+
+    def sources(self) -> list[Source]:
+        return read_sources(self._database)
 
     def versions(self) -> list[StoredVersion]:
         """All committed versions, oldest first. `stored`: whether the file is still kept."""
@@ -411,6 +444,9 @@ class Store:
     def record_start(self, started_at: float) -> None:
         """Record when the first round began. Later calls have no effect."""
         self._database.execute("UPDATE federation SET started_at = coalesce(started_at, ?)", (started_at,))
+
+    def record_active_seconds(self, seconds: float) -> None:
+        self._database.execute("INSERT OR REPLACE INTO active_time (id, seconds) VALUES (1, ?)", (seconds,))
 
     def record_metrics(
         self,

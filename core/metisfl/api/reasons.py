@@ -22,6 +22,8 @@ class RunReason(StrEnum):
     """termination.maxRounds rounds have been committed."""
     MAX_DURATION_REACHED = "MaxDurationReached"
     """termination.maxDurationSeconds have passed since the first round began."""
+    MAX_ACTIVE_TIME_REACHED = "MaxActiveTimeReached"
+    """The federation has been active for termination.maxActiveSeconds."""
     TARGET_METRIC_REACHED = "TargetMetricReached"
     """Model versions have met termination.targetMetric."""
     PLATEAU = "Plateau"

@@ -34,7 +34,11 @@ if TYPE_CHECKING:
     type=click.Path(path_type=Path),
     help="Folder for the model, history, logs and report.  [default: metisfl-runs/NAME-TIME]",
 )
-@click.option("--resume", is_flag=True, help="Continue the run in --output that was interrupted or failed.")
+@click.option(
+    "--resume",
+    is_flag=True,
+    help="Continue the run in --output: one that was interrupted or failed, or a complete one with more rounds.",
+)
 @click.option(
     "archive",
     "--from",

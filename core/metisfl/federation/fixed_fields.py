@@ -37,7 +37,7 @@ def fixed_values(federation: Federation) -> FixedValues:
     initial["file"] = initial["file"] and PurePosixPath(initial["file"]).name
     initial["url"] = initial["url"] and PurePosixPath(urlsplit(initial["url"]).path).name
     return {
-        ".".join(path): value
+        ".".join(path): fixed.fixed_part(value)
         for fixed in FIXED
         if fixed.field not in _WITHOUT_EFFECT_ON_TRAINING
         for path, value in _values_at(spec, (*fixed.path[1:], fixed.field))

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from metisfl.federation.aggregator_pods import pod_settings
 from metisfl.federation.inheritance import Settings, inherited_settings
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, LearnerGroup, parse_federation
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
-from metisfl.spec.groups import AggregatorSpec
 from metisfl.spec.security import TlsMode
 
 ENTRYPOINT = "metisfl_learner.aggregator:Aggregator"
@@ -72,7 +72,7 @@ def _group_of(federation: Federation, group: LearnerGroup, ordinal: int, partiti
     return derive_group(
         group_name(name, group.name, ordinal),
         ParentSpec(federation=name, group=group.name, ordinal=ordinal, partition=partition),
-        {**own, **inherited_settings(spec, at_site=False)},
+        {**own, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
         [_members(group)],
         {**spec.learner.parameters, **group.parameters},
     )
@@ -86,7 +86,7 @@ def _members(group: LearnerGroup) -> LearnerGroup:
         update={
             "name": AGGREGATORS if levels else LEARNERS,
             "replicas": levels[0] if levels else learners,
-            "aggregator": AggregatorSpec(learners=learners, levels=levels[1:]) if levels else None,
+            "aggregator": group.aggregator.model_copy(update={"levels": levels[1:]}) if levels else None,
             "parameters": {},
         }
     )

@@ -73,12 +73,15 @@ FIELDS: Mapping[Decision, tuple[str, ...]] = {
         "learnerGroups",
         "learner.parameters",
         "learner.partitions",
+        "controller.aggregatorResources",
         "controller.expose",
         "controller.sourceRef",
         "controller.storage.existingClaim",
         "controller.storage.retain",
         "security.tls",
         "security.revoked",
+        # The operator sets it when the parent continues after its end.
+        "retryRequestedAt",
         # The aggregator passes these on with the parent's tasks.
         "initialModel",
         "training.batchSize",

@@ -82,6 +82,8 @@ def controller_launch(
     }
     if folder.plan.exists():
         settings[ControllerVariable.PARTITION_PLAN] = str(folder.plan)
+    if folder.continued.exists():
+        settings[ControllerVariable.CONTINUE_BEFORE] = folder.continued.read_text(encoding="utf-8")
     if federation.spec.security.tls.enabled:
         settings[ControllerVariable.TLS_DIR] = str(folder.certificates.controller)
     if federation.spec.controller.threads is not None:

@@ -153,5 +153,11 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         cel="self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && "
         f"(!has(g.role) || g.role == 'Learner') && (!has(g.replicas) || g.replicas <= {MAX_AGGREGATORS})))",
     ),
+    Constraint(
+        path=("spec",),
+        message="controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead",
+        holds=lambda spec: "parent" in spec or "aggregatorResources" not in spec.get("controller", {}),
+        cel="has(self.parent) || !has(self.controller) || !has(self.controller.aggregatorResources)",
+    ),
     *map(_only_if_aggregated, CONDITIONS),
 )

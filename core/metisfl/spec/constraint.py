@@ -37,23 +37,37 @@ class Fixed:
     field: str
     presence: bool = False
     """Only the presence of the field is fixed, not its value."""
+    members: tuple[str, ...] = ()
+    """The field is an object, and only its presence and these members are fixed."""
+
+    def fixed_part(self, value: Any) -> Any:
+        """The part of the field's value that must not change."""
+        return {member: value.get(member) for member in self.members} if self.members and value else value
 
     def same(self, old: Json, new: Json) -> bool:
         if self.presence:
             return (self.field in old) == (self.field in new)
-        return bool(old.get(self.field) == new.get(self.field))
+        return bool(self.fixed_part(old.get(self.field)) == self.fixed_part(new.get(self.field)))
 
     @property
     def message(self) -> str:
         if self.presence:
             return f"{self.field} cannot be added or removed later; to change that, create another federation"
-        return f"{self.field} is fixed when the federation is created; to change it, create another federation"
+        what = f"{self.field} ({', '.join(self.members)})" if self.members else self.field
+        return f"{what} is fixed when the federation is created; to change it, create another federation"
 
     @property
     def cel(self) -> str:
         new, old = f"self.{self.field}", f"oldSelf.{self.field}"
-        there = f"has({new}) == has({old})"
-        return there if self.presence else f"{there} && (!has({new}) || {new} == {old})"
+        if self.presence:
+            return f"has({new}) == has({old})"
+        members = [_unchanged(f"{new}.{member}", f"{old}.{member}") for member in self.members]
+        return _unchanged(new, old, " && ".join(members))
+
+
+def _unchanged(new: str, old: str, equal: str = "") -> str:
+    """CEL for an optional field. `equal`: how its values are compared, if not as a whole."""
+    return f"has({new}) == has({old}) && (!has({new}) || {equal or f'{new} == {old}'})"
 
 
 class BrokenConstraintsError(ValueError):

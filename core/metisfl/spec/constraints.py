@@ -85,7 +85,7 @@ FIXED: tuple[Fixed, ...] = (
     Fixed(("spec",), "privacy"),
     Fixed(("spec",), "parent"),
     Fixed(("spec", "controller", "storage"), "existingClaim"),
-    Fixed(("spec", "learnerGroups[]"), "aggregator"),
+    Fixed(("spec", "learnerGroups[]"), "aggregator", members=groups.AGGREGATOR_SHAPE),
     # Claim templates of a StatefulSet can neither be added nor removed.
     Fixed(("spec", "learnerGroups[]"), "storage", presence=True),
 )

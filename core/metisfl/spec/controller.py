@@ -8,7 +8,7 @@ from pydantic import Field
 
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.expose import ExposeSpec
-from metisfl.spec.fields import Image, MemoryQuantity, ObjectName, Quantity, SpecModel
+from metisfl.spec.fields import Image, MemoryQuantity, ObjectName, PodPart, Quantity, SpecModel
 from metisfl.spec.learner import SourceRef
 from metisfl.spec.pods import PodOptions
 
@@ -47,6 +47,10 @@ class ControllerSpec(PodOptions):
     """Protect the pod with a PodDisruptionBudget while the federation runs, so that `kubectl drain` waits for the
     federation to end. This only saves time: an evicted controller continues on another node after its last committed
     round."""
+
+    aggregator_resources: PodPart | None = None
+    """Resources of the aggregator's container in the federation of a group (spec.parent). The operator sets this from
+    the parent's learnerGroups[].aggregator.resources."""
 
     expose: ExposeSpec = ExposeSpec()
     storage: StorageSpec = StorageSpec()

@@ -74,14 +74,19 @@ class FederationSpec(SpecModel):
 
     suspend: bool = False
     """Stop all pods and keep the volume. When this is set to false again, training continues at the same round. A
-    federation that is created suspended, as queues such as Kueue do, starts no pods until then."""
+    federation that is created suspended starts no pods until then."""
+
+    retry_requested_at: Annotated[str, StringConstraints(min_length=1, max_length=64)] | None = None
+    """Set this to a new value, such as the current time, to continue a failed federation from its last version.
+    `metisfl retry` does that. A federation that has not failed ignores it."""
 
     managed_by: Annotated[str, StringConstraints(pattern=MANAGER_PATTERN, max_length=63)] = MANAGER
     """Name of the manager responsible for this object. With any value other than the default, such as
-    kueue.x-k8s.io/multikueue, this operator ignores the object and does not update its status."""
+    example.org/dispatcher, this operator ignores the object and does not update its status."""
 
     ttl_seconds_after_finished: Annotated[int, Field(ge=0, le=31_536_000)] | None = None
-    """How long after its end the controller's pod and Services are deleted. The Federation and its volume are kept."""
+    """How long after its end the controller's pod and Services are deleted. The Federation and its volume are kept.
+    Remove or raise this value to start the controller again, for example to fetch the model."""
 
     @property
     def secure_aggregation(self) -> SecureAggregationSpec | None:

@@ -9,8 +9,18 @@ from pydantic import Field
 from pydantic.alias_generators import to_camel
 
 from metisfl.spec.constraint import Constraint, Json
-from metisfl.spec.fields import GroupName, Image, ObjectName, Parameters, Quantity, SpecModel
-from metisfl.spec.pods import PodOptions
+from metisfl.spec.fields import (
+    GroupName,
+    Image,
+    LabelKey,
+    LabelValue,
+    ObjectName,
+    Parameters,
+    PodPart,
+    Quantity,
+    SpecModel,
+)
+from metisfl.spec.pods import PodOptions, PullSecret
 from metisfl.spec.termination import MetricSource
 
 # `<federation>-controller` is the controller's own StatefulSet.
@@ -43,6 +53,28 @@ class AggregatorSpec(SpecModel):
     levels: Annotated[list[Annotated[int, Field(ge=1, le=100)]], Field(max_length=2)] = []
     """Further levels of aggregators, from the top. With [4], each aggregator of the group has 4 aggregators, and each
     of these has the learners."""
+
+    resources: PodPart | None = None
+    """Resource requests and limits of the aggregator's container. By default, the group's values for cpu, memory and
+    ephemeral-storage. The group's controller, which runs in the same pod, has those of spec.controller."""
+
+    image_pull_secrets: Annotated[list[PullSecret], Field(max_length=8)] | None = None
+    """Secrets for pulling the aggregator's image, which is the group's, in addition to those of spec.controller. By
+    default, those of the group."""
+
+    node_selector: Annotated[dict[LabelKey, LabelValue], Field(max_length=32)] | None = None
+    """Labels that a node must have to run the aggregator. This, affinity and tolerations are by default the group's,
+    or those of spec.controller if the group sets none of the three."""
+
+    affinity: PodPart | None = None
+    """Affinity rules for scheduling the aggregator, as in a pod."""
+
+    tolerations: Annotated[list[PodPart], Field(max_length=32)] | None = None
+    """Node taints that the aggregator tolerates, as in a pod."""
+
+
+AGGREGATOR_SHAPE = ("learners", "levels")
+"""The fields of an aggregator on which training depends. The others describe its pod."""
 
 
 class LearnerGroup(PodOptions):

@@ -22,7 +22,8 @@ class LearnerSpec(SpecModel):
     """Python class to run, as module:Class. It is part of the learner image or of the ConfigMap in sourceRef."""
 
     source_ref: SourceRef | None = None
-    """Python code to mount in addition to the code in the image."""
+    """Python code in addition to the code in the image. An edit of its ConfigMap replaces all pods. `metisfl submit`
+    sets this field."""
 
     parameters: Parameters = {}
     """Strings that are passed to the class. Parameters of a learner group override these."""

@@ -19,6 +19,8 @@ ENV_NAME_PATTERN = r"^[A-Za-z_][A-Za-z0-9_.-]*$"
 KEYED = ("podLabels", "podAnnotations", "nodeSelector")
 OWN_LABELS = ("metisfl.dev/", "app.kubernetes.io/")
 
+_SUBDOMAIN_PATTERN = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"
+
 _EnvName = Annotated[str, StringConstraints(pattern=ENV_NAME_PATTERN, min_length=1, max_length=128)]
 _Text = Annotated[str, StringConstraints(max_length=4096)]
 
@@ -89,6 +91,13 @@ class PodOptions(SpecModel):
 
     runtime_class_name: ObjectName | None = None
     """RuntimeClass of the pods, such as nvidia."""
+
+    scheduler_name: Annotated[str, StringConstraints(pattern=_SUBDOMAIN_PATTERN, max_length=253)] | None = None
+    """Scheduler of the pods, such as volcano. By default, the cluster's default scheduler."""
+
+    security_context: PodPart | None = None
+    """Security context of the pods, as in a pod. Each of its fields replaces the operator's value, and the others stay.
+    For example, to read a volume of a certain group: {supplementalGroups: [2000]}. Containers never run as root."""
 
     service_account_name: ObjectName | None = None
     """ServiceAccount of the pods, for its image pull secrets and its cloud identity. Its token is not mounted."""

@@ -68,10 +68,15 @@ class TerminationSpec(SpecModel):
 
     max_rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 10
     """Number of committed rounds after which the federation is complete. With protocol Asynchronous, the number of
-    model versions."""
+    model versions. Raise it to continue a federation that has reached it."""
 
     max_duration_seconds: Annotated[int, Field(ge=1, le=31_536_000)] | None = None
-    """Maximum wall-clock time since the first round began. A round that is still open is then abandoned."""
+    """Maximum wall-clock time since the first round began, including time in which the federation was suspended. A
+    round that is still open is then abandoned."""
+
+    max_active_seconds: Annotated[int, Field(ge=1, le=31_536_000)] | None = None
+    """Like maxDurationSeconds, but without the time in which the federation was suspended, paused or ended, or had no
+    controller."""
 
     target_metric: TargetMetricSpec | None = None
     plateau: PlateauSpec | None = None

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion, metric_name
+from metisfl_controller.rounds.policies.termination.max_active_time import MaxActiveTime
 from metisfl_controller.rounds.policies.termination.max_duration import MaxDuration
 from metisfl_controller.rounds.policies.termination.max_rounds import MaxRounds
 from metisfl_controller.rounds.policies.termination.plateau import PlateauWatch
@@ -39,6 +40,7 @@ class Termination:
     def adopt(self, plan: Plan) -> None:
         """Apply a changed plan, also to all earlier metrics."""
         self._rounds, self._duration = MaxRounds(plan.max_rounds), MaxDuration(plan.max_duration)
+        self._active = MaxActiveTime(plan.max_active)
         self._too_few = TooFewLearners(plan.min_learners, plan.too_few_learners)
         self._watches: list[TargetMetric | PlateauWatch] = []
         if plan.target is not None:
@@ -52,9 +54,9 @@ class Termination:
         """Whether the newest version is the last one."""
         return self._rounds.judge(version)
 
-    def by_time(self, started_at: float | None, now: float) -> Conclusion | None:
-        """Whether the time limit has been reached."""
-        return self._duration.judge(started_at, now)
+    def by_time(self, started_at: float | None, now: float, active_seconds: float = 0.0) -> Conclusion | None:
+        """Whether a time limit has been reached."""
+        return self._duration.judge(started_at, now) or self._active.judge(active_seconds)
 
     def by_ready_learners(self, ready: Collection[str], now: float) -> Conclusion | None:
         """Whether there have been too few learners for too long. Call it at every step."""

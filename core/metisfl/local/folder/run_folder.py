@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 import shutil
+import time
 from collections.abc import Mapping
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from metisfl.host.disks import check_room, disk_errors
 from metisfl.host.files import remove_left_overs, write_private, write_text
 from metisfl.local.folder import stored_fields
 from metisfl.local.folder.certificates import CertificateFolder
+from metisfl.local.folder.ending import Ending
 from metisfl.local.folder.marker import MARKER, RunIdentity
 from metisfl.spec import Federation
 from metisfl.spec.documents import yaml_text
@@ -117,6 +119,11 @@ class RunFolder:
         return self.root / "simulation"
 
     @property
+    def continued(self) -> Path:
+        """File with the time at which the run was last continued after its end."""
+        return self.root / "continued-at"
+
+    @property
     def token(self) -> Path:
         """File with the token for the controller's REST API."""
         return self.root / "api-token"
@@ -150,6 +157,8 @@ class RunFolder:
         for name, below in groups_of(federation, plan).items():
             folder = self.group(name)
             uid = folder.prepare(below, resume=(folder.root / MARKER).exists())
+            if self.continued.exists():
+                shutil.copyfile(self.continued, folder.continued)
             groups[f"{above}{name}"] = Group(below, folder, uid)
             groups |= folder.prepare_groups(below, f"{above}{name}-")
         return groups
@@ -158,8 +167,8 @@ class RunFolder:
         """Prepare the folder and return the federation's uid, which a resumed run keeps.
 
         A new run continues from `archive`, if given. If this fails, the folder is left empty. Raises DiskError, and
-        RunFolderError if the archive cannot be used, or if the folder contains something else, a finished run, or a run
-        that is not to be resumed or had other fixed fields.
+        RunFolderError if the archive cannot be used, or if the folder contains something else, or a run that is not to
+        be resumed, has nothing more to do or had other fixed fields.
         """
         uid = self._uid_to_resume(federation) if resume else self._new_uid()
         try:
@@ -170,6 +179,9 @@ class RunFolder:
                     self._restore(kept, federation)
                 self._describe(federation, uid)
                 self._prepare_access(federation, uid)
+                if self._is_final():
+                    write_text(self.continued, str(time.time()))
+                    self.summary.unlink()
                 undo.pop_all()
         except OSError as error:
             where = error.filename or self.root
@@ -264,14 +276,25 @@ class RunFolder:
         run = RunIdentity.of(self.root)
         if run is None:
             raise RunFolderError(f"{self.root} contains no run to resume; omit --resume to start a new one")
-        if self._is_final():
-            raise RunFolderError(f"{self.root} contains a run that has ended, so there is nothing to resume")
         if run.federation != federation.metadata.name:
             raise RunFolderError(
                 f"{self.root} contains a run of federation '{run.federation}', not of '{federation.metadata.name}'"
             )
+        if self._is_final():
+            self._check_more_to_do(federation)
         self._check_fixed_fields(federation, run.uid)
         return run.uid
+
+    def _check_more_to_do(self, federation: Federation) -> None:
+        ended = f"{self.root} contains a run that has ended"
+        try:
+            ending = Ending.read(self.summary)
+        except (OSError, ValueError, KeyError) as error:
+            raise RunFolderError(f"{ended}, and {self.summary.name} does not say how; {_ANOTHER}") from error
+        if edit := ending.obstacle(federation):
+            raise RunFolderError(
+                f"{ended} ({ending.document.message}), so there is nothing to resume; to continue it, {edit}"
+            )
 
     def _check_fixed_fields(self, federation: Federation, uid: str) -> None:
         stored = stored_fields.in_history(self.history, uid) or stored_fields.in_files(

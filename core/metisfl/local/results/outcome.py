@@ -26,7 +26,7 @@ class FailedProcess:
 
 @dataclass(frozen=True)
 class Outcome:
-    """`final`: the federation itself has ended. Otherwise, the run can be resumed."""
+    """`final`: the federation itself has ended, and not only its processes."""
 
     complete: bool
     final: bool
@@ -117,7 +117,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
     lines += [f"  output   {outcome.output}"] if outcome.output else []
     lines += [f"warning: {line}" for line in warning_lines(outcome.warnings)]
-    if not outcome.final and not outcome.complete:
+    if not outcome.complete:
         # Most failures are caused by the learner's code or by an option, and would happen again without a change.
         first = "" if outcome.interrupted else "after fixing this, "
         lines.append(f"{first}continue with: {resume_command}")

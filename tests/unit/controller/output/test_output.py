@@ -73,6 +73,8 @@ class CommittedState:
     def rounds(self) -> list[Any]:
         return []
 
+    sources = rounds
+
     def path(self, stored: StoredVersion) -> Path:
         return self.folder / stored.file
 

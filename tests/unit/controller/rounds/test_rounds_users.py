@@ -57,3 +57,17 @@ def test_a_run_that_is_stopped_before_there_is_a_model_has_failed(script: Script
     f = script(learners=1, max_rounds=5)
     f.ready(*["a-0"][:learners])
     assert f.do(m.Stopped()) == ["Failed: Stopped at None"]
+
+
+def test_a_pause_does_not_count_as_active_time(script: Scripts) -> None:
+    f = script(learners=1, max_rounds=5, max_active=30)
+    f.started("a-0")
+    f.after(20)
+    f.do(m.Paused(True))
+    f.uploads("a-0")
+    f.committed(1)
+    assert f.after(10_000) == []
+    assert f.do(m.Paused(False))[0] == "begin 2"
+    assert f.after(9) == []
+    assert "a-0 evaluates 1" in f.after(1)
+    assert f.evaluates(1, a_0=0.5)[-1] == "Complete: MaxActiveTimeReached at 1"

@@ -31,10 +31,10 @@ def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:
     [
         (False, True, "continue with: metisfl run f.yaml --resume"),
         (False, False, "after fixing this, continue with: metisfl run f.yaml --resume"),
-        (True, False, None),
+        (True, False, "after fixing this, continue with: metisfl run f.yaml --resume"),
     ],
 )
-def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted: bool, last: str | None) -> None:
+def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted: bool, last: str) -> None:
     outcome = Outcome(
         complete=False,
         final=final,
@@ -45,4 +45,4 @@ def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted:
         interrupted=interrupted,
     )
     lines = result_lines(outcome, RunFolder(tmp_path), "metisfl run f.yaml --resume")
-    assert [line for line in lines if "continue with" in line] == ([last] if last else [])
+    assert [line for line in lines if "continue with" in line] == [last]

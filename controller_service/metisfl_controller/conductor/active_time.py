@@ -1,0 +1,52 @@
+"""Stores how long a federation has been active, and warns if other time has used up termination.maxDurationSeconds."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
+from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.state.committed import CommittedState
+
+SAVE_SECONDS = 30.0
+"""The most active time that is not counted if the controller is killed."""
+
+_NOTABLE_FRACTION = 0.1
+
+
+@dataclass
+class ActiveTime:
+    """Observes the state machine, which counts the time."""
+
+    machine: Machine
+    committed: CommittedState
+    _saved: float = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._saved = self.machine.active_seconds
+        if self.committed.outcome is None:
+            # Of an earlier end, after which the run continues.
+            self.committed.warnings.withdraw(WarningReason.INACTIVE_TIME_COUNTED, "")
+
+    @property
+    def is_due(self) -> bool:
+        return self.machine.active_seconds - self._saved >= SAVE_SECONDS
+
+    async def save(self) -> None:
+        """Raises StateError."""
+        seconds = self.machine.active_seconds
+        if seconds != self._saved:
+            self._saved = seconds
+            await self.committed.in_store(lambda: self.committed.store.record_active_seconds(seconds))
+
+    async def before_end(self, reason: str) -> None:
+        """Raises StateError."""
+        limit, active = self.machine.plan.max_duration, self.machine.active_seconds
+        if reason == RunReason.MAX_DURATION_REACHED and limit and active < (1 - _NOTABLE_FRACTION) * limit:
+            self.committed.warnings.add(
+                WarningReason.INACTIVE_TIME_COUNTED,
+                f"the run was only active for {active:.0f} of the {limit:g} seconds of termination.maxDurationSeconds, "
+                "which also counts the time in which it was suspended; to continue, replace it by maxActiveSeconds",
+            )
+        await self.save()

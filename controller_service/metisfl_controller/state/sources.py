@@ -1,0 +1,33 @@
+"""Records which code the learners ran in which rounds. The operator replaces all pods, the controller's too, when the
+code changes, so each round has one edition of it."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import NamedTuple
+
+
+class Source(NamedTuple):
+    """`sha256` is empty if the code is unknown, for example because it is part of an image."""
+
+    first_round: int
+    sha256: str
+
+
+def read_sources(database: sqlite3.Connection) -> list[Source]:
+    """Oldest first. Each applies until the next one begins."""
+    return [Source(*row) for row in database.execute("SELECT first_round, sha256 FROM sources ORDER BY first_round")]
+
+
+def record_source(database: sqlite3.Connection, sha256: str) -> bool:
+    """Record the code of the rounds to come, in the caller's transaction. Returns whether it has changed since the last
+    start."""
+    known = read_sources(database)
+    if sha256 == (known[-1].sha256 if known else ""):
+        return False
+    (following,) = database.execute("SELECT coalesce(max(version), 0) + 1 FROM versions").fetchone()
+    database.execute("DELETE FROM sources WHERE first_round >= ?", (following,))
+    trained = [source.sha256 for source in known if source.first_round < following]
+    if sha256 != (trained[-1] if trained else ""):
+        database.execute("INSERT INTO sources (first_round, sha256) VALUES (?, ?)", (following, sha256))
+    return True

@@ -1,0 +1,43 @@
+"""The pod of an aggregator. It is the pod of its group's controller, so it starts from the options of
+`spec.controller`, and also runs the image of the learner group."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from metisfl.federation.inheritance import Settings
+from metisfl.spec import LearnerGroup
+from metisfl.spec.controller import ControllerSpec
+from metisfl.spec.pods import PodOptions
+
+_PLACEMENT = {"node_selector", "affinity", "tolerations"}
+_BASIC_RESOURCES = ("cpu", "memory", "ephemeral-storage")
+"""An aggregator does not train, so it must not occupy a GPU of its group."""
+
+
+def pod_settings(group: LearnerGroup, controller: ControllerSpec) -> Settings:
+    """The fields of `controller` in the federation behind an aggregator of this group that differ from the parent's."""
+    aggregator = group.aggregator
+    assert aggregator is not None
+    # Taken together, because one part's node selector and another's affinity could contradict each other.
+    placed: PodOptions = group if any(getattr(group, name) for name in _PLACEMENT) else controller
+    secrets = group.image_pull_secrets if aggregator.image_pull_secrets is None else aggregator.image_pull_secrets
+    names = dict.fromkeys(secret.name for secret in (*controller.image_pull_secrets, *secrets))
+    fields = {
+        **placed.model_dump(by_alias=True, include=_PLACEMENT),
+        **aggregator.model_dump(by_alias=True, include=_PLACEMENT, exclude_none=True),
+        "imagePullSecrets": [{"name": name} for name in names],
+        "aggregatorResources": _basic(group.resources) if aggregator.resources is None else aggregator.resources,
+    }
+    if group.scheduler_name is not None:
+        fields["schedulerName"] = group.scheduler_name
+    return {f"controller.{name}": value for name, value in fields.items()}
+
+
+def _basic(resources: dict[str, Any] | None) -> dict[str, Any] | None:
+    kept = {
+        kind: {name: amount for name, amount in amounts.items() if name in _BASIC_RESOURCES}
+        for kind, amounts in (resources or {}).items()
+        if isinstance(amounts, dict)
+    }
+    return {kind: amounts for kind, amounts in kept.items() if amounts} or None

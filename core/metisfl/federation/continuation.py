@@ -1,0 +1,42 @@
+"""Decides which edits continue a complete federation, in a cluster and on one machine."""
+
+from __future__ import annotations
+
+from pydantic.alias_generators import to_camel
+
+from metisfl.api.reasons import RunReason
+from metisfl.spec.termination import TerminationSpec
+
+DURATION_GOES_ON = "termination.maxDurationSeconds also counts the time in suspension, and maxActiveSeconds does not"
+
+_LIMITS: dict[str, str] = {
+    RunReason.MAX_DURATION_REACHED: "max_duration_seconds",
+    RunReason.MAX_ACTIVE_TIME_REACHED: "max_active_seconds",
+}
+_CRITERIA: dict[str, str] = {RunReason.TARGET_METRIC_REACHED: "target_metric", RunReason.PLATEAU: "plateau"}
+
+
+def continues(reason: str, rounds: int, before: TerminationSpec, after: TerminationSpec) -> bool:
+    """Whether a run that was complete for `reason` after `rounds` rounds has more to do with `after`."""
+    if rounds >= after.max_rounds or reason == RunReason.PRIVACY_BUDGET_SPENT:
+        return False
+    if limit := _LIMITS.get(reason):
+        old, new = getattr(before, limit), getattr(after, limit)
+        return old is not None and (new is None or new > old)
+    if criterion := _CRITERIA.get(reason):
+        return bool(getattr(before, criterion) != getattr(after, criterion))
+    return reason == RunReason.MAX_ROUNDS_REACHED or after.max_rounds > before.max_rounds
+
+
+def how_to_continue(reason: str, rounds: int, termination: TerminationSpec) -> str:
+    """The edit for which `continues` is true, as advice."""
+    if reason == RunReason.PRIVACY_BUDGET_SPENT:
+        return "you would need more privacy budget, which is fixed"
+    more_rounds = "raise termination.maxRounds"
+    if limit := _LIMITS.get(reason):
+        edit = f"raise or remove termination.{to_camel(limit)}"
+    elif criterion := _CRITERIA.get(reason):
+        edit = f"change or remove termination.{to_camel(criterion)}"
+    else:
+        return more_rounds
+    return edit if rounds < termination.max_rounds else f"{edit}, and {more_rounds}"

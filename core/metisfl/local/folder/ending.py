@@ -1,0 +1,35 @@
+"""How the run in a folder has ended, and whether `--resume` continues it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from pathlib import Path
+
+from metisfl.api import FederationDocument, FederationState
+from metisfl.federation.continuation import continues, how_to_continue
+from metisfl.spec import Federation, FederationFile
+from metisfl.spec.termination import TerminationSpec
+
+
+@dataclass(frozen=True)
+class Ending:
+    """The controller's last document, and the criteria that the run had."""
+
+    document: FederationDocument
+    termination: TerminationSpec
+
+    @classmethod
+    def read(cls, summary: Path) -> Ending:
+        """From the summary of a run that has ended. Raises OSError, ValueError and KeyError."""
+        record = json.loads(summary.read_text(encoding="utf-8"))
+        federation = FederationFile(record["federationYaml"]).federation()
+        return cls(FederationDocument.model_validate(record["document"]), federation.spec.termination)
+
+    def obstacle(self, federation: Federation) -> str | None:
+        """The edit without which this federation would have nothing more to do; None if it continues the run."""
+        # The parent decides when a group ends.
+        if self.document.state is FederationState.FAILED or federation.spec.parent is not None:
+            return None
+        reason, rounds, wanted = self.document.reason, self.document.committed_rounds, federation.spec.termination
+        return None if continues(reason, rounds, self.termination, wanted) else how_to_continue(reason, rounds, wanted)
