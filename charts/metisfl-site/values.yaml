@@ -10,8 +10,8 @@ bundle:
 replicas: 1
 
 aggregator:
-  # Send one update for all learners of a pod. The image must contain the controller, too: build it with
-  # `--build-arg FRAMEWORK="torch privacy sklearn controller"`.
+  # Send one update for all learners of a pod. The default image supports this. Build images for other frameworks with
+  # the extra `controller`, as in `--build-arg FRAMEWORK="keras controller"`.
   enabled: false
   # Number of learners in each pod. `resources` are for all of them.
   learners: 2

@@ -19,6 +19,8 @@ LABEL_MANAGED_BY = "app.kubernetes.io/managed-by"
 CONTROLLER = "controller"
 LEARNER = "learner"
 AGGREGATOR = "aggregator"
+PROJECT = "metisfl-project"
+"""The init container that prepares a submitted project."""
 
 GRPC_PORT = 50051
 HTTP_PORT = 8080

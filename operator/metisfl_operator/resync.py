@@ -18,9 +18,9 @@ from metisfl.spec.status import Condition, ConditionStatus, ConditionType
 from metisfl_operator.kube import KubeError
 from metisfl_operator.object_cache import ObjectCache
 from metisfl_operator.queue import Key
+from metisfl_operator.reconcile.observe import read_status
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reconciler import is_ours
-from metisfl_operator.reconcile.status import read_status
 from metisfl_operator.resources.metadata import Manifest
 
 log = logging.getLogger(__name__)

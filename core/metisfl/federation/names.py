@@ -22,3 +22,9 @@ def bootstrap_secret(federation: str, group: str) -> str:
 def token_secret(federation: str) -> str:
     """The Secret with the token of the controller's REST API."""
     return f"{federation}-api-token"
+
+
+def keep_controller_command(federation: str, namespace: str) -> str:
+    """The command that starts a controller again after ttlSecondsAfterFinished. Its run does not continue."""
+    patch = '{"spec":{"ttlSecondsAfterFinished":null}}'
+    return f"kubectl patch mfed {federation} -n {namespace} --type merge -p '{patch}'"

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from metisfl.api.transport import ControllerApiError
+from metisfl.spec import KIND
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.reconcile import pods
@@ -14,9 +15,15 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 
 
 def instances(owner: Owner, observed: Observed) -> dict[str, str]:
-    """UID by learner, for pods that belong to a StatefulSet of this federation."""
+    """UID by learner, for pods that belong to a StatefulSet of this federation. An aggregator has the UID of its
+    group's Federation."""
+    groups = {
+        name.removeprefix(f"{owner.name}-"): child["metadata"]["uid"]
+        for (kind, name), child in observed.children.items()
+        if kind == KIND
+    }
     workloads = {child["metadata"]["uid"] for (kind, _), child in observed.children.items() if kind == "StatefulSet"}
-    return {
+    return groups | {
         pods.learner_id(pod, owner.name): pod["metadata"]["uid"]
         for pod in observed.pods_of(names.LEARNER)
         if any(reference.get("uid") in workloads for reference in _owners(pod))

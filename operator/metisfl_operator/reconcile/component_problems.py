@@ -7,10 +7,14 @@ from collections.abc import Sequence
 from metisfl.api import LearnerDocument
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.family import group_problems
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.resources.metadata import Manifest
+
+_TELLING_CHARACTERS = 40
+"""The end of a container's output has the error."""
 
 
 def component_problems(situation: Situation, component: str, *, evaluators: bool = False) -> list[Problem]:
@@ -36,12 +40,30 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
         of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
         if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
             found.append(pods.workload_rejection(child, observed.events_of(child)))
+    if component == names.LEARNER and not evaluators:
+        found += group_problems(observed)
     found += [
         Problem(Reason.LEARNER_LOST, learner.id, learner.message)
         for learner in learners
         if learner.message and not learner.connected and learner.id not in with_problems
     ]
     return [problem for problem in found if problem]
+
+
+def causes_of_failure(situation: Situation, known: str) -> list[Problem]:
+    """What has stopped the pods of learners, also of those that have connected again. Causes that the text `known`
+    already names are left out."""
+    observed = situation.observed
+    evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
+    training = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluating]
+    current = [each for each in component_problems(situation, names.LEARNER) if each.reason is not Reason.LEARNER_LOST]
+    earlier = filter(None, map(pods.pod_problem, [*training, *observed.pods_below]))
+    causes: list[Problem] = []
+    for problem in (*current, *earlier):
+        named = problem.words[-_TELLING_CHARACTERS:] in known
+        if not named and not any(problem.message in each.message for each in causes):
+            causes.append(problem)
+    return causes
 
 
 def _group_of(manifest: Manifest) -> str:

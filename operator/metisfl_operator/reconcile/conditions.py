@@ -9,10 +9,12 @@ from datetime import datetime
 
 from metisfl.api import FederationState
 from metisfl.display.warnings import warning_lines
+from metisfl.federation.continuation import DURATION_GOES_ON, how_to_continue
 from metisfl.spec.status import MAX_MESSAGE_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
-from metisfl_operator.reconcile.component_problems import component_problems, first
+from metisfl_operator.reconcile.component_problems import causes_of_failure, component_problems, first
+from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
@@ -136,7 +138,7 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         failed = find(_outcome(situation), ConditionType.FAILED)
         if failed and failed.status == ConditionStatus.TRUE:
             return Judgement(False, Reason.FAILED, failed.message)
-        return Judgement(False, Reason.COMPLETED, "The federation is complete")
+        return Judgement(False, Reason.COMPLETED, _completed(situation))
     if document is None:
         if controller.reason == Reason.STARTING:
             return Judgement(True, Reason.WAITING_FOR_CONTROLLER, controller.message)
@@ -149,6 +151,15 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
     return Judgement(True, _valid_reason(document.reason) or document.state.value, message)
 
 
+def _completed(situation: Situation) -> str:
+    """Says why more rounds in the spec have no effect, if there are any."""
+    spec, ending = situation.federation.spec, Ending.of(situation.document, situation.previous)
+    if ending is None or spec.parent or ending.rounds >= spec.termination.max_rounds:
+        return "The federation is complete"
+    edit = how_to_continue(ending.reason, ending.rounds, spec.termination)
+    return f"The federation is complete ({ending.reason}); to continue it, {edit}"
+
+
 def _valid_reason(reason: str) -> str:
     """The controller's reason, if it is valid as the reason of a condition. The controller may be older or newer than
     the operator."""
@@ -157,7 +168,8 @@ def _valid_reason(reason: str) -> str:
 
 def _suspended(situation: Situation) -> Judgement:
     if situation.federation.spec.suspend:
-        return Judgement(True, Reason.SUSPENDED, "spec.suspend is true")
+        limited = situation.federation.spec.termination.max_duration_seconds is not None
+        return Judgement(True, Reason.SUSPENDED, f"spec.suspend is true{f'; {DURATION_GOES_ON}' if limited else ''}")
     return Judgement(False, Reason.NOT_SUSPENDED, "spec.suspend is false")
 
 
@@ -225,8 +237,17 @@ def _outcome(situation: Situation) -> list[Condition]:
         complete = Judgement(True, word or Reason.COMPLETED, message)
     elif state is FederationState.FAILED:
         complete = Judgement(False, Reason.FAILED, "The run has failed")
-        failed = Judgement(True, word or Reason.FAILED, message)
+        failed = Judgement(True, word or Reason.FAILED, _with_causes(situation, message))
     return [dated(kind, judgement, situation) for kind, judgement in zip(kinds, (complete, failed), strict=True)]
+
+
+def _with_causes(situation: Situation, message: str) -> str:
+    """The controller's message about a failure, and what only the pods show. They are deleted at the end, so the first
+    such message is kept."""
+    before = find(situation.previous.conditions, ConditionType.FAILED)
+    if before and before.status == ConditionStatus.TRUE and before.message.startswith(message):
+        return before.message
+    return "; ".join([message, *pods.summary(causes_of_failure(situation, message), _SHOWN_CAUSES)])
 
 
 def evaluators_message(situation: Situation) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl_operator import names
+from metisfl_operator.reconcile.editions import Rollout
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
@@ -54,10 +55,14 @@ def desired(
     plan: PartitionPlan,
     stage: Lifecycle,
     observed: Observed | None = None,
+    rollout: Rollout | None = None,
 ) -> Desired:
-    controller = federation.spec.controller
-    configuration = config_map(owner, controller_config(federation, owner), plan)
+    rollout = rollout or Rollout()
+    controller, edition = federation.spec.controller, rollout.edition
+    configuration = config_map(owner, controller_config(federation, owner), plan, rollout.annotations)
     manifests = [configuration]
+    if edition.source is not None and edition.source.copy is not None:
+        manifests.insert(0, edition.source.copy)
     if controller.storage.existing_claim is None:
         manifests.insert(0, volume_claim(owner, federation, plan))
     if settings.network is not None:
@@ -67,7 +72,8 @@ def desired(
     if controller.protect_from_eviction and stage is Lifecycle.RUNNING:
         manifests.append(disruption_budget(owner))
     of_controller = settings if stage.learners_run else settings_at_start(settings, owner, observed)
-    manifests.append(controller_set(owner, federation, of_controller, stage.controller_replicas))
+    replicas = 0 if rollout.held else stage.controller_replicas
+    manifests.append(controller_set(owner, federation, of_controller, replicas, edition))
     learners, short_of_partitions = 0, {}
     for group in federation.spec.learner_groups:
         room = group.size if group.evaluates_only else plan.room(group.name)
@@ -82,8 +88,8 @@ def desired(
         claims = learner_claims(owner, group, awaited)
         manifests += claims
         if not blocked_by_claims(claims, observed):
-            manifests.append(learner_set(owner, federation, group, settings, awaited))
-    manifests += group_federations(owner, federation, plan)
+            manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else awaited, edition))
+    manifests += group_federations(owner, federation, plan, edition)
     class_conflicts = [problem for manifest in manifests if (problem := class_conflict(manifest, observed))]
     return Desired(
         [stamped(fit_to_existing(manifest, observed)) for manifest in manifests],

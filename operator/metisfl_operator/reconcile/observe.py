@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from pydantic import ValidationError
+
 from metisfl.api import FederationDocument
 from metisfl.api.transport import ControllerApiError
 from metisfl.spec import KIND, FederationSpec
 from metisfl.spec.security import TlsMode
+from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.kube import Kube
@@ -46,6 +49,10 @@ class Observed:
     """IP address of a controller that is ready."""
     token: str | None = None
     """The token that the controller requires."""
+    parent: FederationStatus | None = None
+    """For the federation behind an aggregator: the status of its parent."""
+    pods_below: list[Manifest] = field(default_factory=list)
+    """The pods of the federations behind its aggregators, on all levels."""
 
     def child(self, kind: str, name: str) -> Manifest | None:
         return self.children.get((kind, name))
@@ -78,7 +85,38 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
     found = kube.list("Pod", owner.namespace, labels=selector)
     address, token = _address(owner, children, found), token_of(children, owner.name)
     document, no_answer = (None, "") if address is None else _ask_controller(controllers, owner, address, token)
-    return Observed(children, found, _events(kube, owner, children, found), document, no_answer, address, token)
+    parent = kube.peek(KIND, owner.namespace, spec.parent.federation) if spec.parent else None
+    groups = [name for kind, name in children if kind == KIND]
+    return Observed(
+        children,
+        found,
+        _events(kube, owner, children, found),
+        document,
+        no_answer,
+        address,
+        token,
+        read_status(parent) if parent else None,
+        _pods_of_groups(kube, owner.namespace, groups),
+    )
+
+
+def _pods_of_groups(kube: Kube, namespace: str, groups: Iterable[str]) -> list[Manifest]:
+    found: list[Manifest] = []
+    for name in groups:
+        selector = f"{names.LABEL_FEDERATION}={name}"
+        below = [each["metadata"]["name"] for each in kube.list(KIND, namespace, labels=selector)]
+        # Only the operator's groups have longer names than their parent, so wrong labels cannot cause a loop.
+        deeper = [each for each in below if each.startswith(f"{name}-")]
+        found += [*kube.list("Pod", namespace, labels=selector), *_pods_of_groups(kube, namespace, deeper)]
+    return found
+
+
+def read_status(manifest: Manifest) -> FederationStatus:
+    """The last status that was written; empty if there is none, or if this version cannot read it."""
+    try:
+        return FederationStatus.model_validate(manifest.get("status") or {})
+    except ValidationError:
+        return FederationStatus()
 
 
 def owned_by(manifest: Manifest, owner: Owner) -> bool:

@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from metisfl.exits import ControllerExit, LearnerExit
@@ -70,8 +71,10 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     scheduled = _condition(pod, "PodScheduled")
     if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
         return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
-    statuses = pod.get("status", {}).get("containerStatuses", [])
-    for status in statuses:
+    for status in pod.get("status", {}).get("initContainerStatuses", []):
+        if found := _of_container(pod, status, Reason.INIT_CONTAINER_FAILED):
+            return replace(found, words=f"init container {status.get('name')}: {found.words}")
+    for status in pod.get("status", {}).get("containerStatuses", []):
         found = _of_container(pod, status)
         if found:
             return found
@@ -93,7 +96,8 @@ def learner_id(pod: Manifest, federation: str) -> str:
     return name_of(pod).removeprefix(f"{federation}-")
 
 
-def _of_container(pod: Manifest, status: Manifest) -> Problem | None:
+def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
+    """`exit_reason`: for containers whose exit statuses are not the product's."""
     waiting = status.get("state", {}).get("waiting", {})
     if waiting.get("reason") in _WAITING:
         words = waiting.get("message") or waiting["reason"]
@@ -106,7 +110,8 @@ def _of_container(pod: Manifest, status: Manifest) -> Problem | None:
         return _container_problem(pod, Reason.OUT_OF_MEMORY, "killed for using more memory than its limit allows")
     if ended.get("reason") in ("ContainerCannotRun", "StartError"):
         return _container_problem(pod, Reason.CONTAINER_CONFIG_INVALID, words)
-    return _container_problem(pod, _exit_reason(pod, status, code), f"exit code {code}: {words or 'no message'}")
+    reason = exit_reason or _exit_reason(pod, status, code)
+    return _container_problem(pod, reason, f"exit code {code}: {words or 'no message'}")
 
 
 def _last_output(log: str) -> str:

@@ -22,6 +22,8 @@ class Reason(StrEnum):
     """The stored partition plan is damaged. A new plan could assign data to other sites."""
     NO_PARTITION_LEFT = "NoPartitionLeft"
     """A group has more learners than there are partitions of the data for it."""
+    INITIAL_MODEL_UNAVAILABLE = "InitialModelUnavailable"
+    """The federation in initialModel.federation has no controller at present. No pods start until it has one."""
 
     # Pods.
     STARTING = "Starting"
@@ -36,6 +38,8 @@ class Reason(StrEnum):
     """A node cannot pull an image. Check its name and the pull secret."""
     CONTAINER_CONFIG_INVALID = "ContainerConfigInvalid"
     """A node cannot start a container because its configuration is invalid."""
+    INIT_CONTAINER_FAILED = "InitContainerFailed"
+    """An init container failed, such as the one that installs requirements. The message contains its last output."""
     OUT_OF_MEMORY = "OutOfMemory"
     """A container was killed because it reached its memory limit."""
     CRASHED = "Crashed"
@@ -58,6 +62,8 @@ class Reason(StrEnum):
     """The learner's code ignored the cancellation of a task for so long that the learner exited."""
     LEARNER_LOST = "LearnerLost"
     """The controller has not heard from a learner for longer than its lease."""
+    GROUP_FAILED = "GroupFailed"
+    """The federation behind an aggregator has failed."""
 
     # The controller.
     SERVING = "Serving"

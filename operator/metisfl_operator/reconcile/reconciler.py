@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from metisfl.federation.partitions import PartitionPlan, PlanError
@@ -28,15 +28,18 @@ from metisfl_operator.reconcile.certificates import (
 )
 from metisfl_operator.reconcile.conditions import find, invalid_spec
 from metisfl_operator.reconcile.desired import Desired, desired, plan_for
+from metisfl_operator.reconcile.earlier_model import earlier_model_problem
+from metisfl_operator.reconcile.editions import rollout
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
+from metisfl_operator.reconcile.family import following_parent
 from metisfl_operator.reconcile.lifecycle import lifecycle
 from metisfl_operator.reconcile.normalized import NormalizedObjects
-from metisfl_operator.reconcile.observe import Observed, observe
+from metisfl_operator.reconcile.observe import Observed, observe, read_status
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.situation import Situation
-from metisfl_operator.reconcile.status import due, read_status, status_of
+from metisfl_operator.reconcile.status import due, status_of
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.event import event
 from metisfl_operator.resources.metadata import Manifest, Owner
@@ -123,18 +126,23 @@ class Reconciler:
     def _reconcile(
         self, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
     ) -> FederationStatus:
+        pods = rollout(self.kube, owner, federation, observed, previous, self.now())
+        observed, previous = pods.current(observed, previous)
+        observed, previous = following_parent(federation, observed, previous, pods.edition.continue_before)
         stage = lifecycle(federation, observed.document, previous, self.now())
         wanted, refused = Desired([], 0, {}), []
+        if stage.learners_run and (waiting := earlier_model_problem(self.kube, owner, federation, observed, previous)):
+            pods, refused = replace(pods, held=True), [waiting]
         try:
             plan = plan_for(federation, observed, owner)
         except PlanError as error:
             refused.append(Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error)))
         else:
-            wanted = desired(federation, owner, self.settings, plan, stage, observed)
+            wanted = desired(federation, owner, self.settings, plan, stage, observed, pods)
             if problem := self._adopt(owner, federation, observed, plan):
                 refused.append(problem)
             else:
-                refused = [*self._apply(owner, federation, observed, wanted.manifests), *wanted.class_conflicts]
+                refused += [*self._apply(owner, federation, observed, wanted.manifests), *wanted.class_conflicts]
         situation = Situation(
             owner,
             federation,

@@ -6,8 +6,6 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
-from pydantic import ValidationError
-
 from metisfl.api import FederationDocument, MetricValue
 from metisfl.spec import API_GROUP, API_VERSION, KIND
 from metisfl.spec.status import (
@@ -31,14 +29,6 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 MIN_SECONDS_BETWEEN_WRITES = 5.0
 _SIGNIFICANT_DIGITS = 6
 _MAX_METRICS = 64
-
-
-def read_status(manifest: Manifest) -> FederationStatus:
-    """The last status that was written; empty if there is none, or if this version cannot read it."""
-    try:
-        return FederationStatus.model_validate(manifest.get("status") or {})
-    except ValidationError:
-        return FederationStatus()
 
 
 def status_of(situation: Situation) -> FederationStatus:

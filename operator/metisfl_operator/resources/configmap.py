@@ -8,18 +8,21 @@ from typing import Any
 from metisfl.api.configuration import configuration_digest
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
+from metisfl.spec.groups import AGGREGATOR_SHAPE, AggregatorSpec
 from metisfl.spec.pods import PodOptions
 from metisfl_operator import names
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 
 # Fields that only the operator uses. Some may be large or confidential.
 _POD_FIELDS = {"image", *PodOptions.model_fields}
+_AGGREGATOR_POD_FIELDS = AggregatorSpec.model_fields.keys() - AGGREGATOR_SHAPE
 _OPERATOR_FIELDS: dict[str, Any] = {
     "suspend": True,
+    "retry_requested_at": True,
     "ttl_seconds_after_finished": True,
     "learner": {"source_ref": True},
-    "controller": {"protect_from_eviction", "expose", "source_ref", *_POD_FIELDS},
-    "learner_groups": {"__all__": _POD_FIELDS},
+    "controller": {"protect_from_eviction", "aggregator_resources", "expose", "source_ref", *_POD_FIELDS},
+    "learner_groups": {"__all__": {**dict.fromkeys(_POD_FIELDS, True), "aggregator": _AGGREGATOR_POD_FIELDS}},
 }
 
 
@@ -38,11 +41,14 @@ def controller_config(federation: Federation, owner: Owner) -> dict[str, str]:
     return {names.CONFIG_FILE: _text(document)}
 
 
-def config_map(owner: Owner, config: dict[str, str], plan: PartitionPlan) -> Manifest:
+def config_map(
+    owner: Owner, config: dict[str, str], plan: PartitionPlan, annotations: dict[str, str] | None = None
+) -> Manifest:
+    meta = metadata(owner, names.controller_name(owner.name), names.labels(owner.name, names.CONTROLLER))
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(owner, names.controller_name(owner.name), names.labels(owner.name, names.CONTROLLER)),
+        "metadata": {**meta, "annotations": annotations} if annotations else meta,
         "data": {**config, names.PLAN_FILE: _text(plan.for_controller())},
     }
 

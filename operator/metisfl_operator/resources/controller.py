@@ -11,6 +11,7 @@ from metisfl.variables import ControllerVariable
 from metisfl_operator import names
 from metisfl_operator.resources import pod
 from metisfl_operator.resources.claim import claim_name
+from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, Edition
 from metisfl_operator.resources.groups import ENDPOINT_FILE, aggregator, parent_volumes
 from metisfl_operator.resources.metadata import Manifest, Owner, digest, metadata
 from metisfl_operator.settings import Settings
@@ -23,7 +24,9 @@ _TOKEN = f"{pod.ACCESS_DIRECTORY}/{TOKEN_FILE}"
 CONFIG_ANNOTATION = f"{API_GROUP}/config"
 
 
-def controller_set(owner: Owner, federation: Federation, settings: Settings, replicas: int) -> Manifest:
+def controller_set(
+    owner: Owner, federation: Federation, settings: Settings, replicas: int, edition: Edition = FIRST_EDITION
+) -> Manifest:
     """The pod is replaced if settings change that its process only reads at startup. The controller reads other changes
     from the file."""
     name = names.controller_name(owner.name)
@@ -45,9 +48,9 @@ def controller_set(owner: Owner, federation: Federation, settings: Settings, rep
             "template": pod.template(
                 spec.controller,
                 labels,
-                {CONFIG_ANNOTATION: digest(read_once)},
+                {CONFIG_ANNOTATION: digest(read_once), **edition.annotations},
                 pod.pod_spec(
-                    _container(owner, federation, settings),
+                    _container(owner, federation, settings, edition),
                     [
                         {
                             "name": pod.STATE_VOLUME,
@@ -70,14 +73,14 @@ def controller_set(owner: Owner, federation: Federation, settings: Settings, rep
     }
 
 
-def _container(owner: Owner, federation: Federation, settings: Settings) -> Manifest:
+def _container(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> Manifest:
     spec = federation.spec.controller
     return pod.container(
         names.CONTROLLER,
         spec.image or settings.controller_image,
         settings.image_pull_policy,
         command=["python", "-m", "metisfl_controller"],
-        env=pod.merged_env(_environment(owner, federation, settings), spec),
+        env=pod.merged_env(_environment(owner, federation, settings, edition), spec),
         **_variables_from(federation),
         ports=[
             {"name": "grpc", "containerPort": names.GRPC_PORT, "protocol": "TCP"},
@@ -103,7 +106,7 @@ def _container(owner: Owner, federation: Federation, settings: Settings) -> Mani
     )
 
 
-def _environment(owner: Owner, federation: Federation, settings: Settings) -> list[Manifest]:
+def _environment(owner: Owner, federation: Federation, settings: Settings, edition: Edition) -> list[Manifest]:
     spec, earlier = federation.spec.controller, federation.spec.initial_model.federation
     return pod.env(
         {
@@ -112,6 +115,8 @@ def _environment(owner: Owner, federation: Federation, settings: Settings) -> li
             ControllerVariable.FEDERATION_UID: owner.uid,
             ControllerVariable.STATE_DIR: pod.STATE_DIRECTORY,
             ControllerVariable.ADOPT_STATE: "true" if spec.storage.existing_claim else None,
+            ControllerVariable.CONTINUE_BEFORE: edition.annotations.get(CONTINUE_ANNOTATION),
+            ControllerVariable.SOURCE_SHA256: edition.source.sha256 if edition.source else None,
             ControllerVariable.GRPC_ADDRESS: f"0.0.0.0:{names.GRPC_PORT}",
             ControllerVariable.HTTP_ADDRESS: f"0.0.0.0:{names.HTTP_PORT}",
             ControllerVariable.ENDPOINT_FILE: ENDPOINT_FILE if federation.spec.parent else None,

@@ -9,6 +9,7 @@ from metisfl.spec.aggregators import ParentSpec
 from metisfl.variables import LearnerVariable
 from metisfl_operator import names
 from metisfl_operator.resources import pod
+from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
 from metisfl_operator.settings import Settings
 
@@ -17,8 +18,10 @@ PARENT_DIRECTORY = "/etc/metisfl-parent"
 ENDPOINT_FILE = f"{pod.STATE_DIRECTORY}/endpoints.json"
 
 
-def group_federations(owner: Owner, federation: Federation, plan: PartitionPlan) -> list[Manifest]:
-    """One for each aggregator. They are deleted with the parent."""
+def group_federations(
+    owner: Owner, federation: Federation, plan: PartitionPlan, edition: Edition = FIRST_EDITION
+) -> list[Manifest]:
+    """One for each aggregator. They run the parent's edition of the code, continue with it, and are deleted with it."""
     return [
         {
             "apiVersion": below.api_version,
@@ -26,11 +29,22 @@ def group_federations(owner: Owner, federation: Federation, plan: PartitionPlan)
             "metadata": metadata(
                 owner, below.metadata.name, names.labels(owner.name, names.LEARNER, below.spec.parent.group)
             ),
-            "spec": below.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True),
+            "spec": _spec(below, federation, edition),
         }
         for below in groups_of(federation, plan).values()
         if below.spec.parent is not None
     ]
+
+
+def _spec(below: Federation, parent: Federation, edition: Edition) -> Manifest:
+    spec = below.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
+    # Only for the column ROUNDS of kubectl: a group's controller ignores it.
+    spec["termination"] = {"maxRounds": parent.spec.termination.max_rounds}
+    if edition.source is not None:
+        spec["learner"]["sourceRef"] = {"name": edition.source.name}
+    if edition.continue_before is not None:
+        spec["retryRequestedAt"] = str(edition.continue_before)
+    return spec
 
 
 def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, settings: Settings, token: str) -> Manifest:
@@ -47,6 +61,8 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.ENTRYPOINT: ENTRYPOINT,
                 LearnerVariable.GROUP: parent.group,
                 LearnerVariable.ORDINAL: str(parent.ordinal),
+                # Its key is on the group's volume, which exists as long as this Federation.
+                LearnerVariable.INSTANCE: owner.uid,
                 LearnerVariable.STATE_DIR: f"{pod.STATE_DIRECTORY}/aggregator",
                 LearnerVariable.TLS_DIR: PARENT_DIRECTORY if tls else None,
                 LearnerVariable.ENDPOINT_FILE: ENDPOINT_FILE,
@@ -56,7 +72,7 @@ def aggregator(owner: Owner, federation: Federation, parent: ParentSpec, setting
                 LearnerVariable.LOG_FORMAT: settings.log_format,
             }
         ),
-        resources=pod.resources(None),
+        resources=pod.resources(federation.spec.controller.aggregator_resources),
         volumeMounts=[
             pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
             pod.mount(pod.ACCESS_VOLUME, pod.ACCESS_DIRECTORY, read_only=True),

@@ -5,9 +5,12 @@ from __future__ import annotations
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.groups import LearnerStorage
 from metisfl.variables import LearnerVariable
+from metisfl.workspace import ARCHIVE
 from metisfl_operator import names
 from metisfl_operator.resources import pod
+from metisfl_operator.resources.edition import FIRST_EDITION, Edition
 from metisfl_operator.resources.metadata import Manifest, Owner, metadata
+from metisfl_operator.resources.source import Code, Source, mounted_code, project_code
 from metisfl_operator.resources.volume import claim_of, claim_spec, class_annotation
 from metisfl_operator.settings import Settings
 
@@ -15,11 +18,16 @@ _TERMINATION_LOG = "/dev/termination-log"
 
 
 def learner_set(
-    owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, replicas: int
+    owner: Owner,
+    federation: Federation,
+    group: LearnerGroup,
+    settings: Settings,
+    replicas: int,
+    edition: Edition = FIRST_EDITION,
 ) -> Manifest:
     """All pods start at the same time. They connect to the controller, and accept no connections."""
     labels = names.labels(owner.name, names.LEARNER, group.name)
-    source = federation.spec.learner.source_ref
+    code = _code(federation, group, settings, edition.source)
     volumes = [pod.scratch(), *group.volumes]
     if group.storage is None:
         volumes.insert(0, {"name": pod.STATE_VOLUME, "emptyDir": {}})
@@ -33,8 +41,10 @@ def learner_set(
                 },
             }
         )
-    if source is not None:
-        volumes.append({"name": pod.SOURCE_VOLUME, "configMap": {"name": source.name}})
+    container = _container(owner, federation, group, settings, code)
+    spec = pod.pod_spec(container, [*volumes, *code.volumes], grace_seconds=30, user=settings.run_as_user)
+    if code.init_containers:
+        spec["initContainers"] = code.init_containers
     selector = names.selector_labels(owner.name, names.LEARNER, group.name)
     return {
         "apiVersion": "apps/v1",
@@ -45,18 +55,7 @@ def learner_set(
             "serviceName": names.controller_name(owner.name),
             "podManagementPolicy": "Parallel",
             "selector": {"matchLabels": selector},
-            "template": pod.template(
-                group,
-                labels,
-                {},
-                pod.pod_spec(
-                    _container(owner, federation, group, settings),
-                    volumes,
-                    grace_seconds=30,
-                    user=settings.run_as_user,
-                ),
-                selector,
-            ),
+            "template": pod.template(group, labels, edition.annotations, spec, selector),
             **({"volumeClaimTemplates": [_claim_template(group.storage)]} if group.storage else {}),
         },
     }
@@ -94,8 +93,17 @@ def _claim_spec(storage: LearnerStorage) -> Manifest:
     return claim_spec(storage.size, storage.storage_class_name)
 
 
-def _container(owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings) -> Manifest:
-    learner = federation.spec.learner
+def _code(federation: Federation, group: LearnerGroup, settings: Settings, source: Source | None) -> Code:
+    reference = federation.spec.learner.source_ref
+    if source is None:
+        # Pods of a ConfigMap that does not exist cannot start, and Kubernetes reports that.
+        return Code() if reference is None else mounted_code(reference.name)
+    if ARCHIVE in source.keys:
+        return project_code(source, group, group.image or settings.learner_image, settings.image_pull_policy)
+    return mounted_code(source.name)
+
+
+def _container(owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: Code) -> Manifest:
     mounts = [
         pod.mount(pod.STATE_VOLUME, pod.STATE_DIRECTORY),
         pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
@@ -103,22 +111,25 @@ def _container(owner: Owner, federation: Federation, group: LearnerGroup, settin
     ]
     if federation.spec.security.tls.enabled:
         mounts.append(pod.mount(pod.ACCESS_VOLUME, pod.ACCESS_DIRECTORY, read_only=True))
-    if learner.source_ref is not None:
-        mounts.append(pod.mount(pod.SOURCE_VOLUME, pod.SOURCE_DIRECTORY, read_only=True))
+    # With -P, as in a local run, the working directory does not come before the standard library.
+    safe_path = ["-P"] if code.working_directory else []
     return pod.container(
         names.LEARNER,
         group.image or settings.learner_image,
         settings.image_pull_policy,
-        command=["python", "-m", "metisfl_learner"],
-        env=pod.merged_env(_environment(owner, federation, group, settings), group),
+        command=[code.python, *safe_path, "-m", "metisfl_learner"],
+        **({"workingDir": code.working_directory} if code.working_directory else {}),
+        env=pod.merged_env(_environment(owner, federation, group, settings, code), group),
         **pod.env_from(group),
         resources=pod.resources(group.resources),
-        volumeMounts=mounts,
+        volumeMounts=[*mounts, *code.mounts],
         terminationMessagePath=_TERMINATION_LOG,
     )
 
 
-def _environment(owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings) -> list[Manifest]:
+def _environment(
+    owner: Owner, federation: Federation, group: LearnerGroup, settings: Settings, code: Code
+) -> list[Manifest]:
     learner = federation.spec.learner
     return [
         *pod.env(
@@ -133,7 +144,7 @@ def _environment(owner: Owner, federation: Federation, group: LearnerGroup, sett
                 LearnerVariable.FIXED_SEEDS: "true" if federation.spec.aggregation.deterministic else None,
                 LearnerVariable.TERMINATION_LOG: _TERMINATION_LOG,
                 LearnerVariable.LOG_FORMAT: settings.log_format,
-                "PYTHONPATH": None if learner.source_ref is None else pod.SOURCE_DIRECTORY,
+                "PYTHONPATH": code.import_path,
                 # Frameworks need both, and the pod's user is not defined in the image.
                 "HOME": pod.SCRATCH_DIRECTORY,
                 "USER": "metisfl",

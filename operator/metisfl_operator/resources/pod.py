@@ -68,9 +68,23 @@ def template(
 ) -> Manifest:
     """The pod template of a StatefulSet: what the product needs, combined with the options in the spec."""
     notes = {**options.pod_annotations, **annotations}
+    combined = {**spec, **_placement(options, selector)}
+    combined["securityContext"] = {**spec["securityContext"], **(options.security_context or {})}
+    # The user's come first, as they may prepare what the product's need.
+    if init_containers := [*map(_init_container, options.init_containers), *spec.get("initContainers", ())]:
+        combined["initContainers"] = init_containers
     return {
         "metadata": {"labels": {**options.pod_labels, **labels}, **({"annotations": notes} if notes else {})},
-        "spec": {**spec, **_placement(options, selector)},
+        "spec": combined,
+    }
+
+
+def _init_container(given: Manifest) -> Manifest:
+    return {
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        **given,
+        "resources": resources(given.get("resources", {})),
+        "securityContext": {**RESTRICTED, **given.get("securityContext", {})},
     }
 
 
@@ -107,16 +121,9 @@ def _placement(options: PodOptions, selector: Mapping[str, str]) -> Manifest:
         ],
         "priorityClassName": options.priority_class_name,
         "runtimeClassName": options.runtime_class_name,
+        "schedulerName": options.scheduler_name,
         "serviceAccountName": options.service_account_name,
         "imagePullSecrets": [{"name": secret.name} for secret in options.image_pull_secrets],
-        "initContainers": [
-            {
-                **each,
-                "resources": resources(each.get("resources", {})),
-                "securityContext": {**RESTRICTED, **each.get("securityContext", {})},
-            }
-            for each in options.init_containers
-        ],
     }
     return {key: value for key, value in found.items() if value}
 

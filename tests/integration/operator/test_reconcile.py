@@ -158,9 +158,8 @@ def test_a_finished_federation_goes_on_when_its_spec_asks_for_more(world: World)
     world.space.pods()
     world.edit(termination={"maxRounds": 9})
     world.reconcile()
-    # Only the controller can tell whether there is more to do.
-    assert world.replicas() == {"demo-a": 0, "demo-b": 0, "demo-controller": 1}
-    world.space.pods("demo-controller-0")
+    assert world.replicas() == {"demo-a": 2, "demo-b": 1, "demo-controller": 1}
+    world.space.pods(*PODS)
     world.space.pod_runs("demo-controller-0")
     world.controller.says(FederationState.WAITING_FOR_LEARNERS, connected=(), current_round=5)
     world.later()

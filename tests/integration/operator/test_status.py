@@ -11,9 +11,10 @@ from hypothesis import strategies as st
 from metisfl.api import FederationState, MetricValue
 from metisfl.spec.status import FederationStatus, MetricStatus
 from metisfl_operator.kube import KubeClient
+from metisfl_operator.reconcile.observe import read_status
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.situation import Situation
-from metisfl_operator.reconcile.status import read_status, status_of
+from metisfl_operator.reconcile.status import status_of
 from metisfl_operator.resources.metadata import Owner
 from tests.integration.operator.world import World
 from tests.unit.operator.situations import situations

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 
 from metisfl.spec.status import MAX_DECIMAL_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator.reconcile.events import notices
+from metisfl_operator.reconcile.observe import read_status
 from metisfl_operator.reconcile.reasons import Reason
-from metisfl_operator.reconcile.status import decimal_text, due, read_status
+from metisfl_operator.reconcile.status import decimal_text, due
 
 NOW = datetime(2024, 5, 1, 10, tzinfo=UTC)
 

@@ -1,0 +1,86 @@
+"""Prepares a submitted project in an init container of a learner's pod: unpacks it, and installs its requirements.
+
+    python -m metisfl.workspace SOURCE FILES PACKAGES
+
+SOURCE is the mounted ConfigMap. FILES and PACKAGES are empty volumes, because the root file system is read-only.
+PACKAGES becomes a virtual environment that also sees the image's packages, so pip only adds what is missing.
+"""
+
+from __future__ import annotations
+
+import site
+import subprocess
+import sys
+import sysconfig
+import venv
+import zipfile
+from collections.abc import Mapping
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+
+DIRECTORY = "/workspace"
+"""Where learners find the project's files. It is their working directory."""
+
+ARCHIVE = "metisfl-project.zip"
+REQUIREMENTS = "requirements.txt"
+CONSTRAINTS = "constraints.txt"
+"""Keys of the ConfigMap. The constraints pin the dependencies of the requirements, one `name==version` on each line."""
+
+_INSTALL_SECONDS = 3600
+_ADVICE = (
+    "pip could not install requirements.txt. If pods cannot reach a package index, or a package needs a compiler, "
+    "build an image: `metisfl submit --dockerfile` prints how"
+)
+
+
+def prepare(source: Path, files: Path, packages: Path) -> str | None:
+    """Returns what went wrong, if the requirements could not be installed."""
+    with zipfile.ZipFile(source / ARCHIVE) as archive:
+        archive.extractall(files)
+    if not (source / REQUIREMENTS).exists():
+        return None
+    python = _create_environment(packages)
+    pins = dict(line.split("==") for line in (source / CONSTRAINTS).read_text(encoding="utf-8").split())
+    in_image = {name: found for name in pins if (found := _installed_version(name))}
+    # The image's versions are preferred, so that NumPy or PyTorch are not downloaded again as somebody's dependency.
+    error = _install(python, source / REQUIREMENTS, pins | in_image, files)
+    if in_image and "ResolutionImpossible" in error:
+        error = _install(python, source / REQUIREMENTS, pins, files)
+    return f"{error}\n{_ADVICE}" if error else None
+
+
+def _create_environment(folder: Path) -> Path:
+    """Returns its Python."""
+    venv.create(folder, symlinks=True)
+    library = Path(sysconfig.get_path("purelib", "venv", {"base": str(folder)}))
+    lines = (f"import site; site.addsitedir({path!r})\n" for path in site.getsitepackages())
+    (library / "image.pth").write_text("".join(lines), encoding="utf-8")
+    return folder / "bin" / "python"
+
+
+def _install(python: Path, requirements: Path, pins: Mapping[str, str], folder: Path) -> str:
+    """Returns pip's errors; empty if it has succeeded."""
+    constraints = python.parents[1] / CONSTRAINTS
+    constraints.write_text("".join(f"{name}=={pin}\n" for name, pin in pins.items()), encoding="utf-8")
+    options = ["--no-input", "--no-cache-dir", "--disable-pip-version-check", "--no-warn-script-location"]
+    # With -P, the project's files cannot replace modules that pip imports.
+    command = [str(python), "-P", "-m", "pip", "install", *options, "-r", str(requirements), "-c", str(constraints)]
+    try:
+        done = subprocess.run(command, cwd=folder, stderr=subprocess.PIPE, text=True, timeout=_INSTALL_SECONDS)
+    except subprocess.TimeoutExpired:
+        return f"pip has not finished within {_INSTALL_SECONDS} seconds"
+    if done.returncode == 0:
+        print(done.stderr, end="", file=sys.stderr)
+        return ""
+    return done.stderr.strip() or f"pip has ended with exit status {done.returncode}"
+
+
+def _installed_version(name: str) -> str | None:
+    try:
+        return version(name)
+    except PackageNotFoundError:
+        return None
+
+
+if __name__ == "__main__":
+    sys.exit(prepare(*map(Path, sys.argv[1:4])))

@@ -1,0 +1,128 @@
+"""Decides when a federation gets a new edition: if its code has changed, or if an edit continues it after its end.
+
+The decision is stored in annotations of the controller's ConfigMap, in the same write as the spec that caused it. So it
+is made once, and only for an edit that this operator has seen, never because the operator was upgraded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+
+from metisfl.federation.continuation import continues
+from metisfl.spec import API_GROUP, Federation
+from metisfl.spec.status import FederationStatus
+from metisfl_operator import names
+from metisfl_operator.kube import Kube
+from metisfl_operator.reconcile.ending import Ending, without_ending
+from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.resources.configmap import accepted_federation
+from metisfl_operator.resources.edition import CONTINUE_ANNOTATION, FIRST_EDITION, SOURCE_ANNOTATION, Edition
+from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.source import Source, origin_of
+
+_PINNED = f"{API_GROUP}/source"
+_RETRY = f"{API_GROUP}/retry-requested-at"
+_EDITED = f"{API_GROUP}/termination-edited"
+"""Stays set, because a controller may reach its old limit before the kubelet has given it the new one."""
+
+
+@dataclass(frozen=True)
+class Rollout:
+    """The edition that pods should have, and how far it is from that."""
+
+    edition: Edition = FIRST_EDITION
+    annotations: dict[str, str] = field(default_factory=dict)
+    """For the controller's ConfigMap."""
+
+    held: bool = False
+    """No pod may run now."""
+
+    continuing: bool = False
+    """The end that the status or an old controller reports no longer holds."""
+
+    def current(self, observed: Observed, previous: FederationStatus) -> tuple[Observed, FederationStatus]:
+        """Both without what refers to an earlier edition."""
+        if self.held or self.continuing:
+            observed = replace(observed, document=None, address=None, no_answer="")
+        return observed, without_ending(previous) if self.continuing else previous
+
+
+def rollout(
+    kube: Kube, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus, now: datetime
+) -> Rollout:
+    """Raises KubeError."""
+    spec, configuration = federation.spec, observed.child("ConfigMap", names.controller_name(owner.name))
+    stored = _annotations(configuration)
+    before = (accepted_federation(configuration) or federation).spec.termination
+    edited = _EDITED in stored or before != spec.termination
+    retried = configuration is not None and spec.retry_requested_at not in (None, stored.get(_RETRY))
+    continued = int(stored[CONTINUE_ANNOTATION]) if stored.get(CONTINUE_ANNOTATION, "").isdecimal() else None
+    ending = Ending.of(observed.document, previous)
+    if ending is not None and ending.is_before(continued):
+        ending = None
+
+    if spec.parent is not None:
+        # The parent chooses the code. New code is also another try for a group that has failed by itself.
+        frozen = _ending_of_parent(observed) is not None and not retried
+        source = _source(kube, owner, federation, stored, frozen=frozen)
+        goes_on = retried or (ending is not None and source is not None and source.name != stored.get(_PINNED))
+    else:
+        goes_on = ending is not None and (
+            edited and continues(ending.reason, ending.rounds, before, spec.termination) if ending.complete else retried
+        )
+        source = _source(kube, owner, federation, stored, frozen=ending is not None and not goes_on, fresh=goes_on)
+    if goes_on:
+        endings = filter(None, [ending, _ending_of_parent(observed)])
+        # A group may end at any moment after its parent, so it continues in any case.
+        latest = [int(now.timestamp())] if spec.parent else []
+        continued = max(*(each.next_second for each in endings), *latest, continued or 0)
+
+    edition = Edition(source, continued)
+    marks = {
+        _PINNED: source.name if source else None,
+        _RETRY: spec.retry_requested_at,
+        _EDITED: "true" if edited else None,
+        CONTINUE_ANNOTATION: edition.annotations.get(CONTINUE_ANNOTATION),
+    }
+    not_continued = _any_differs(observed.pods, edition, CONTINUE_ANNOTATION, now)
+    return Rollout(
+        edition,
+        {key: value for key, value in marks.items() if value is not None},
+        held=not_continued or _any_differs([*observed.pods, *observed.pods_below], edition, SOURCE_ANNOTATION, now),
+        continuing=goes_on or (not_continued and continued is not None and ending is None),
+    )
+
+
+def _source(
+    kube: Kube, owner: Owner, federation: Federation, stored: dict[str, str], *, frozen: bool, fresh: bool = False
+) -> Source | None:
+    """`frozen`: keep the code of a run that has ended. `fresh`: do not read the user's ConfigMap from the cache."""
+    reference = federation.spec.learner.source_ref
+    pinned = kube.peek("ConfigMap", owner.namespace, stored[_PINNED]) if _PINNED in stored else None
+    if frozen:
+        return Source.of(owner, pinned) if pinned else None
+    if reference is None:
+        return None
+    found = (kube.get if fresh or pinned is None else kube.peek)("ConfigMap", owner.namespace, reference.name)
+    if found is None and pinned is not None and origin_of(pinned) == reference.name:
+        found = pinned
+    return Source.of(owner, found) if found else None
+
+
+def _ending_of_parent(observed: Observed) -> Ending | None:
+    return Ending.of(None, observed.parent) if observed.parent else None
+
+
+def _any_differs(pods: Iterable[Manifest], edition: Edition, key: str, now: datetime) -> bool:
+    """Pods that should have ended by now do not count, as their node may never report again."""
+    return any(
+        _annotations(pod).get(key) != edition.annotations.get(key)
+        for pod in pods
+        if (deadline := pod["metadata"].get("deletionTimestamp")) is None or now <= datetime.fromisoformat(deadline)
+    )
+
+
+def _annotations(manifest: Manifest | None) -> dict[str, str]:
+    return dict(manifest["metadata"].get("annotations", {})) if manifest else {}

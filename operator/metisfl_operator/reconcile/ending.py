@@ -1,0 +1,47 @@
+"""How a run has ended, according to its controller or to its last status. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from metisfl.api import FederationDocument, FederationState
+from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
+
+OUTCOMES = (ConditionType.COMPLETE, ConditionType.FAILED)
+
+
+@dataclass(frozen=True)
+class Ending:
+    complete: bool
+    reason: str
+    rounds: int
+    time: datetime
+
+    @classmethod
+    def of(cls, document: FederationDocument | None, status: FederationStatus) -> Ending | None:
+        """None if the run has not ended."""
+        if document is not None:
+            if not document.state.final or document.completion_time is None:
+                return None
+            complete = document.state is FederationState.COMPLETE
+            return cls(complete, document.reason, document.committed_rounds, document.completion_time)
+        for condition in status.conditions:
+            if condition.type in OUTCOMES and condition.status == ConditionStatus.TRUE:
+                time = status.completion_time or condition.last_transition_time
+                return cls(condition.type == ConditionType.COMPLETE, condition.reason, status.current_round or 0, time)
+        return None
+
+    def is_before(self, seconds: int | None) -> bool:
+        """`seconds`: since the epoch."""
+        return seconds is not None and self.time.timestamp() < seconds
+
+    @property
+    def next_second(self) -> int:
+        """The first time that this is before. A status has no fractions of seconds."""
+        return int(self.time.timestamp()) + 1
+
+
+def without_ending(status: FederationStatus) -> FederationStatus:
+    conditions = [condition for condition in status.conditions if condition.type not in OUTCOMES]
+    return status.model_copy(update={"conditions": conditions, "completion_time": None})

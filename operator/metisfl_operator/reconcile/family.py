@@ -1,0 +1,76 @@
+"""Connects a federation with the federations behind its aggregators: groups follow their parent, and the parent reports
+their problems. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from metisfl.api import FederationState
+from metisfl.api.reasons import RunReason
+from metisfl.spec import KIND, Federation
+from metisfl.spec.status import Condition, ConditionStatus, ConditionType, FederationStatus
+from metisfl_operator.reconcile.ending import OUTCOMES, Ending, without_ending
+from metisfl_operator.reconcile.observe import Observed, read_status
+from metisfl_operator.reconcile.problem import Problem
+from metisfl_operator.reconcile.reasons import Reason
+
+_NO_PROBLEM = {Reason.STARTING, Reason.SCALED_DOWN, Reason.SUSPENDED, Reason.EXPIRED, Reason.COMPLETED, Reason.FAILED}
+_PROBLEMS = frozenset(Reason) - _NO_PROBLEM
+_TELLING = (ConditionType.PROGRESSING, ConditionType.CONTROLLER_AVAILABLE, ConditionType.LEARNERS_READY)
+
+
+def following_parent(
+    federation: Federation, observed: Observed, previous: FederationStatus, continue_before: int | None
+) -> tuple[Observed, FederationStatus]:
+    """What is known of a group, with its parent's round and its parent's end.
+
+    The aggregator passes the end on, too, but only if it is running and its group is ready.
+    """
+    parent, document = observed.parent, observed.document
+    if parent is None or federation.spec.parent is None:
+        return observed, previous
+    # The group's controller counts versions, of which each of the parent's rounds makes two.
+    document = document and document.model_copy(update={"current_round": parent.current_round or 0})
+    ending = Ending.of(None, parent)
+    if ending is None or ending.is_before(continue_before):
+        return replace(observed, document=document), previous
+    message = f"its parent {federation.spec.parent.federation} has ended: {ending.reason}"
+    if document is not None and not document.state.final:
+        state = FederationState.COMPLETE if ending.complete else FederationState.FAILED
+        ended = {"state": state, "reason": RunReason.PARENT_ENDED, "message": message, "completion_time": ending.time}
+        document = document.model_copy(update=ended)
+    own = Ending.of(None, previous)
+    outcomes = _outcomes(previous) if own else [_inherited(condition, message) for condition in _outcomes(parent)]
+    # No edit of a group continues it, so its end also holds for its current generation.
+    current = [
+        each.model_copy(update={"observed_generation": federation.metadata.generation or 0}) for each in outcomes
+    ]
+    status = {"conditions": [*without_ending(previous).conditions, *current], "completion_time": (own or ending).time}
+    return replace(observed, document=document), previous.model_copy(update=status)
+
+
+def group_problems(observed: Observed) -> list[Problem]:
+    """The most informative problem of each group that has one."""
+    groups = {name: read_status(child) for (kind, name), child in sorted(observed.children.items()) if kind == KIND}
+    return [problem for name, status in groups.items() if (problem := _problem(name, status))]
+
+
+def _problem(name: str, status: FederationStatus) -> Problem | None:
+    conditions = {condition.type: condition for condition in status.conditions}
+    failed = conditions.get(ConditionType.FAILED)
+    if failed and failed.status == ConditionStatus.TRUE and failed.reason != RunReason.PARENT_ENDED:
+        return Problem(Reason.GROUP_FAILED, f"Federation {name}", f"{failed.reason}: {failed.message}")
+    for condition in filter(None, map(conditions.get, _TELLING)):
+        if condition.status == ConditionStatus.FALSE and condition.reason in _PROBLEMS:
+            return Problem(Reason(condition.reason), f"Federation {name}", condition.message)
+    return None
+
+
+def _outcomes(status: FederationStatus) -> list[Condition]:
+    return [condition for condition in status.conditions if condition.type in OUTCOMES]
+
+
+def _inherited(condition: Condition, message: str) -> Condition:
+    if condition.status != ConditionStatus.TRUE:
+        return condition
+    return condition.model_copy(update={"reason": RunReason.PARENT_ENDED.value, "message": message})

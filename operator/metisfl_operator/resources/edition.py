@@ -1,0 +1,29 @@
+"""What all pods of a federation must have in common. When it changes, no new pod starts until the old ones are gone."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.spec import API_GROUP
+from metisfl_operator.resources.source import Source
+
+SOURCE_ANNOTATION = f"{API_GROUP}/source-sha256"
+CONTINUE_ANNOTATION = f"{API_GROUP}/continue-before"
+
+
+@dataclass(frozen=True)
+class Edition:
+    source: Source | None = None
+    """The learners' code, if it is in a ConfigMap that exists."""
+
+    continue_before: int | None = None
+    """Seconds since the epoch. If the run has ended before this time, it continues."""
+
+    @property
+    def annotations(self) -> dict[str, str]:
+        """For pods. Empty by default, so that an upgrade of the operator does not replace pods without need."""
+        found = {SOURCE_ANNOTATION: self.source and self.source.sha256, CONTINUE_ANNOTATION: self.continue_before}
+        return {key: str(value) for key, value in found.items() if value is not None}
+
+
+FIRST_EDITION = Edition()

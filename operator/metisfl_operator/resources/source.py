@@ -1,0 +1,112 @@
+"""The learners' code in a ConfigMap: its immutable copy, and how a learner's pod uses it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from metisfl import workspace
+from metisfl.federation.source import CONTENT_FIELDS, is_pinned, pinned_name, source_sha256
+from metisfl.spec import API_GROUP, LearnerGroup
+from metisfl_operator import names
+from metisfl_operator.resources import pod
+from metisfl_operator.resources.metadata import Manifest, Owner, metadata
+
+ORIGIN_ANNOTATION = f"{API_GROUP}/copy-of"
+
+_FILES_VOLUME = "metisfl-workspace"
+_PACKAGES_VOLUME = "metisfl-packages"
+_PACKAGES_DIRECTORY = "/opt/metisfl-packages"
+_UNPACKING_DIRECTORY = "/opt/metisfl-workspace"
+"""Not the learner's own path, below which the group may mount read-only volumes."""
+
+
+@dataclass(frozen=True)
+class Source:
+    """An immutable ConfigMap."""
+
+    name: str
+    sha256: str
+    keys: frozenset[str]
+    copy: Manifest | None = None
+    """The object, if the operator creates it."""
+
+    @classmethod
+    def of(cls, owner: Owner, found: Manifest) -> Source:
+        """The ConfigMap itself if it cannot change, or else a copy, which is deleted with the federation."""
+        meta, sha256 = found["metadata"], source_sha256(found)
+        content = {name: found[name] for name in CONTENT_FIELDS if found.get(name)}
+        keys = frozenset(key for files in content.values() for key in files)
+        if is_pinned(found) and meta.get("labels", {}).get(names.LABEL_FEDERATION) != owner.name:
+            return cls(meta["name"], sha256, keys)
+        name = pinned_name(owner.name, sha256)
+        copy = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {
+                **metadata(owner, name, names.labels(owner.name, names.LEARNER)),
+                "annotations": {ORIGIN_ANNOTATION: origin_of(found)},
+            },
+            "immutable": True,
+            **content,
+        }
+        return cls(name, sha256, keys, copy)
+
+
+def origin_of(config_map: Manifest) -> str:
+    """The name of the ConfigMap that this one is a copy of, or else its own."""
+    meta = config_map["metadata"]
+    return str(meta.get("annotations", {}).get(ORIGIN_ANNOTATION, meta["name"]))
+
+
+@dataclass(frozen=True)
+class Code:
+    """The parts of a learner's pod that depend on where its code is. By default, the code is in the image."""
+
+    volumes: list[Manifest] = field(default_factory=list)
+    mounts: list[Manifest] = field(default_factory=list)
+    init_containers: list[Manifest] = field(default_factory=list)
+    import_path: str | None = None
+    working_directory: str | None = None
+    python: str = "python"
+
+
+def mounted_code(config_map: str) -> Code:
+    """The keys of the ConfigMap are the files."""
+    return Code(
+        volumes=[{"name": pod.SOURCE_VOLUME, "configMap": {"name": config_map}}],
+        mounts=[pod.mount(pod.SOURCE_VOLUME, pod.SOURCE_DIRECTORY, read_only=True)],
+        import_path=pod.SOURCE_DIRECTORY,
+    )
+
+
+def project_code(source: Source, group: LearnerGroup, image: str, pull_policy: str) -> Code:
+    """A project of `metisfl submit`. The init container has the group's variables and volumes, which may configure pip,
+    and its resources, which a quota may require."""
+    mounted = mounted_code(source.name)
+    prepare = pod.container(
+        names.PROJECT,
+        image,
+        pull_policy,
+        command=["python", "-m", workspace.__name__, pod.SOURCE_DIRECTORY, _UNPACKING_DIRECTORY, _PACKAGES_DIRECTORY],
+        env=pod.merged_env(pod.env({"HOME": pod.SCRATCH_DIRECTORY}), group),
+        **pod.env_from(group),
+        resources=pod.resources(group.resources),
+        volumeMounts=[
+            *mounted.mounts,
+            pod.mount(_FILES_VOLUME, _UNPACKING_DIRECTORY),
+            pod.mount(_PACKAGES_VOLUME, _PACKAGES_DIRECTORY),
+            pod.mount(pod.SCRATCH_VOLUME, pod.SCRATCH_DIRECTORY),
+            *group.volume_mounts,
+        ],
+    )
+    return Code(
+        volumes=[*mounted.volumes, *({"name": name, "emptyDir": {}} for name in (_FILES_VOLUME, _PACKAGES_VOLUME))],
+        mounts=[
+            pod.mount(_FILES_VOLUME, workspace.DIRECTORY),
+            pod.mount(_PACKAGES_VOLUME, _PACKAGES_DIRECTORY, read_only=True),
+        ],
+        init_containers=[prepare],
+        import_path=workspace.DIRECTORY,
+        working_directory=workspace.DIRECTORY,
+        python=f"{_PACKAGES_DIRECTORY}/bin/python" if workspace.REQUIREMENTS in source.keys else "python",
+    )
