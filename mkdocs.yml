@@ -26,6 +26,7 @@ nav:
       - Fine-tuning: fine-tuning.md
       - Exporting models: export.md
       - Python and notebooks: python.md
+      - From a folder to a cluster: submit.md
       - Protocols: protocols.md
       - Topologies: topologies.md
       - Selection and termination: selection.md

@@ -94,6 +94,8 @@ def _prepare(definition: Definition, scenario: Scenario, folder: RunFolder, resu
     if resume and RunIdentity.of(folder.root) is not None:
         if not file.exists():
             raise RunFolderError(f"{folder.root} contains a run, not a simulation; continue it with `metisfl run`")
+        if folder.has_ended():
+            raise RunFolderError(f"{folder.root} contains a simulation that has ended, so there is nothing to resume")
         if file.read_text(encoding="utf-8") != digest:
             raise RunFolderError(
                 f"the simulation in {folder.root} cannot be resumed: it was started with other clients, or with "

@@ -1,7 +1,7 @@
 """What the controller, the learners and the operator share: the Federation object, the wire, the command line.
 
-`metisfl.run` runs a federation from Python, `metisfl.simulate` simulates one, and `metisfl.read_model` reads a trained
-model.
+`metisfl.run` runs a federation from Python, `metisfl.submit` does so in a cluster, `metisfl.simulate` simulates one,
+and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ if TYPE_CHECKING:
     from typing import Any
 
     from metisfl.local.python_api import RunError, RunResult, run
+    from metisfl.submission.python_api import submit
     from metisfl.wire.model_files import read_model
 
-__all__ = ["RunError", "RunResult", "__version__", "read_model", "run"]
+__all__ = ["RunError", "RunResult", "__version__", "read_model", "run", "submit"]
 
 __version__ = "0.1.0"
 
@@ -31,6 +32,10 @@ def __getattr__(name: str) -> Any:
         from metisfl.local import python_api
 
         return getattr(python_api, name)
+    if name == "submit":
+        from metisfl.submission.python_api import submit
+
+        return submit
     if name == "read_model":
         from metisfl.wire import model_files
 

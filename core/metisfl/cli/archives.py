@@ -101,7 +101,7 @@ def restore(
         raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
     length = archive.stat().st_size
     with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl.cluster.install import controller_image
+        from metisfl.cluster.install import default_image
         from metisfl.cluster.restoring import Archive, Claim, restore
 
         wanted = Claim(
@@ -109,7 +109,7 @@ def restore(
         )
         made = Archive(archive, length, sha256, manifest)
         try:
-            left = restore(cluster, made, wanted, image or controller_image(), timeout)
+            left = restore(cluster, made, wanted, image or default_image("controller"), timeout)
         except OSError as error:
             raise click.ClickException(f"{archive} cannot be read: {error.strerror or error}") from error
         location = cluster.location

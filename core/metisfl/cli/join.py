@@ -247,6 +247,8 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     for line in warning_lines(outcome.warnings):
         click.echo(f"warning: {line}", err=True)
     if variables.get(LearnerVariable.PARK_AFTER_STOP) == "true":
+        # As the first process of a container, this one would ignore a signal that has no handler.
+        signal.signal(signal.SIGTERM, lambda *_: None)
         signal.pause()
     return outcome.exit_code
 

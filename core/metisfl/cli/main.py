@@ -16,9 +16,10 @@ from metisfl.cli.install import install
 from metisfl.cli.join import join
 from metisfl.cli.ledger import ledger
 from metisfl.cli.model import model
-from metisfl.cli.pods import logs, resume, suspend
+from metisfl.cli.pods import logs, resume, retry, suspend
 from metisfl.cli.run import run
 from metisfl.cli.status import describe, status
+from metisfl.cli.submit import submit
 from metisfl.cli.terminal import replace_unsupported_characters
 from metisfl.cli.ui import ui
 from metisfl.cli.validate import validate
@@ -44,7 +45,7 @@ def main() -> None:
     Examples:
       metisfl validate federation.yaml      check the file
       metisfl run federation.yaml           train on this machine
-      kubectl apply -f federation.yaml      train in a cluster
+      metisfl submit .                      train in a cluster
       metisfl watch digits                  follow the progress
       metisfl describe digits               find out why it does not run
       metisfl model get digits              fetch the trained model
@@ -55,6 +56,7 @@ for _command in (
     validate,
     run,
     compare,
+    submit,
     install,
     status,
     watch,
@@ -66,6 +68,7 @@ for _command in (
     restore,
     suspend,
     resume,
+    retry,
     bundle,
     join,
     ledger,

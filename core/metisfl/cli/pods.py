@@ -1,4 +1,4 @@
-"""`metisfl logs`, `metisfl suspend`, `metisfl resume`."""
+"""`metisfl logs`, `metisfl suspend`, `metisfl resume`, `metisfl retry`."""
 
 from __future__ import annotations
 
@@ -78,10 +78,34 @@ def resume(name: str, namespace: str | None, kube_context: str | None) -> None:
     _set(name, namespace, kube_context, suspended=False)
 
 
+@click.command(short_help="Continue a federation in a cluster that has failed.")
+@click.argument("name")
+@cluster_options
+def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
+    """Continue Federation NAME from its last version, after it has failed.
+
+    Fix the cause first, for example by editing the Federation or by submitting corrected code. All pods start again.
+    To continue a complete federation, raise its termination.maxRounds instead.
+
+    \b
+    Example:
+      metisfl retry digits
+    """
+    with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl.cluster.federations import retry as request_retry
+
+        request_retry(cluster, name)
+    click.echo(f"{name}: continues from its last version")
+
+
 def _set(name: str, namespace: str | None, kube_context: str | None, *, suspended: bool) -> None:
     with connected_cluster(kube_context, namespace) as cluster:
+        from metisfl.cluster.federations import federation
         from metisfl.cluster.federations import suspend as set_suspended
+        from metisfl.federation.continuation import DURATION_GOES_ON
 
+        if suspended and "maxDurationSeconds" in federation(cluster, name)["spec"].get("termination", {}):
+            click.echo(f"warning: {DURATION_GOES_ON}", err=True)
         changed = set_suspended(cluster, name, suspended)
     word = "suspended" if suspended else "resumed"
     click.echo(f"{name}: {word}" if changed else f"{name}: {'already' if suspended else 'was not'} suspended")

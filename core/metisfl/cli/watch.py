@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl.cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
-    from metisfl.api import FederationDocument, RoundDocument
     from metisfl.cluster.access import Cluster
 
 
@@ -34,44 +32,27 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
     Example:
       metisfl watch digits
     """
+    with connected_cluster(kube_context, namespace) as cluster:
+        context.exit(follow(cluster, name))
+
+
+def follow(cluster: Cluster, name: str) -> int:
+    """Show the progress until the end. Returns the exit status. Raises ClusterError."""
     from contextlib import closing
 
     from rich.console import Console
 
+    from metisfl.cluster.formatting import holds, main_condition, warnings
+    from metisfl.cluster.watching import ClusterSource, Watch
     from metisfl.display.choice import display_for
     from metisfl.spec import SpecError
 
-    display = display_for(Console())
-    with connected_cluster(kube_context, namespace) as cluster, closing(display):
-        from metisfl.cluster.formatting import holds, main_condition, warnings
-        from metisfl.cluster.watching import Watch
-
+    with closing(display_for(Console())) as display:
         try:
-            found = Watch(_Source(cluster, name), display).run()
+            found = Watch(ClusterSource(cluster, name), display).run()
         except SpecError as error:
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
-            context.exit(130)
+            return 130
     click.echo("\n".join([main_condition(found), *warnings(found)]))
-    context.exit(1 if holds(found, "Failed") else 0)
-
-
-@dataclass(frozen=True)
-class _Source:
-    cluster: Cluster
-    name: str
-
-    def federation(self) -> dict[str, Any]:
-        from metisfl.cluster.federations import federation
-
-        return federation(self.cluster, self.name)
-
-    def progress(self) -> FederationDocument:
-        from metisfl.cluster.controller import progress
-
-        return progress(self.cluster, self.name)
-
-    def rounds(self, after: int, limit: int) -> list[RoundDocument]:
-        from metisfl.cluster.controller import rounds
-
-        return rounds(self.cluster, self.name, after, limit)
+    return 1 if holds(found, "Failed") else 0

@@ -13,6 +13,8 @@ from kubernetes.config.config_exception import ConfigException
 from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
 
+from metisfl.spec.documents import yaml_text
+
 _CHUNK_BYTES = 1 << 20
 _CONNECT_SECONDS, _READ_SECONDS = 10, 60
 _DISK_SECONDS = 600
@@ -57,6 +59,12 @@ class Cluster:
     def create(self, path: str, manifest: Json) -> Any:
         """POST to a collection. Raises as `get`."""
         return self._decoded(self._call("POST", path, {"Content-Type": "application/json"}, {}, manifest))
+
+    def apply(self, path: str, manifest: Json, *, dry_run: bool = False) -> Any:
+        """Create or change an object with a server-side apply. Raises as `get`."""
+        query = {"fieldManager": "metisfl", "force": "true", **({"dryRun": "All"} if dry_run else {})}
+        headers = {"Content-Type": "application/apply-patch+yaml"}
+        return self._decoded(self._call("PATCH", path, headers, query, yaml_text(manifest).encode()))
 
     def delete(self, path: str, uid: str) -> None:
         """Delete the object if it has this uid. Raises as `get`."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from metisfl.api import EvaluationDocument, FederationDocument, RoundDocument
+from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE
 from metisfl.api.client import ControllerClient, DocumentError, Version
 from metisfl.api.transport import Request
@@ -17,7 +17,7 @@ from metisfl.archive import Manifest, verify
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl.cluster.federations import federation
 from metisfl.cluster.formatting import main_condition
-from metisfl.federation.names import controller_name, token_secret
+from metisfl.federation.names import controller_name, keep_controller_command, token_secret
 from metisfl.host.downloads import SHA256_HEADER, save
 from metisfl.host.durability import sync
 
@@ -80,6 +80,16 @@ def rounds(cluster: Cluster, name: str, after: int, limit: int) -> list[RoundDoc
 def evaluations(cluster: Cluster, name: str, since: int, limit: int) -> list[EvaluationDocument]:
     """Metrics of each learner, for at most `limit` versions from `since` on. Raises as `progress`."""
     return _read(cluster, name, lambda client: client.evaluations(since, limit))
+
+
+def models(cluster: Cluster, name: str) -> list[ModelDocument]:
+    """The stored versions. Raises as `progress`."""
+    return _read(cluster, name, ControllerClient.models)
+
+
+def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
+    """What the learners did most recently. Raises as `progress`."""
+    return _read(cluster, name, ControllerClient.activities)
 
 
 def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:
@@ -165,6 +175,7 @@ def _why_no_model(error: RefusedError, found: Mapping[str, Any], cluster: Cluste
     if error.code == 404 and state.startswith(("Complete", "Failed")):
         return (
             f"the controller of '{name}' was removed after ttlSecondsAfterFinished ({state}); its models are on the "
-            f"claim {controller_name(name)} in namespace '{cluster.namespace}'"
+            f"claim {controller_name(name)} in namespace '{cluster.namespace}'. Start it again, without training, and "
+            f"then repeat this command: {keep_controller_command(name, cluster.namespace)}"
         )
     return f"the controller of '{name}' is not ready ({state}): {error}; try again once ControllerAvailable is True"

@@ -27,6 +27,9 @@ ADVICE: Mapping[str, str] = {
     "PodsRejected": "the message names what rejects the pods: a quota, a Pod Security level or an admission webhook",
     "ImagePullFailed": "check the image name and imagePullSecrets, and that nodes can reach the registry",
     "ContainerConfigInvalid": "correct the environment variable, volume or user that the message names",
+    "InitContainerFailed": "read its log: metisfl logs NAME -n NS --learner LEARNER",
+    "InitialModelUnavailable": "start the earlier federation's controller as the message says",
+    "GroupFailed": "describe the Federation that the message names",
     "OutOfMemory": "raise the memory limit in resources, or lower spec.controller.memoryBudget or the batch size",
     "Crashed": "read the end of its log: metisfl logs NAME -n NS --previous",
     "SettingsInvalid": "read the end of its log: metisfl logs NAME -n NS --previous",
@@ -70,9 +73,17 @@ def diagnosis(found: Findings, now: datetime) -> list[str]:
     """Lines for a terminal: the state, the problems, what to do, and all details behind them."""
     lines = [*details(found.federation), ""]
     below = [Findings(group) for group in found.groups]
-    if wrong := [*_problems(found), *(f"{_name(each)}: {line}" for each in below for line in _problems(each))]:
+    own = _problems(found)
+    # The parent's conditions already quote one problem of each group.
+    of_groups = [
+        f"{_name(each)}: {line}"
+        for each in below
+        for line in _problems(each)
+        if line.partition(": ")[2] not in " ".join(own)
+    ]
+    if wrong := [*own, *of_groups]:
         lines += ["What is wrong:", *(f"  {line}" for line in wrong), ""]
-    if advice := [line for each in (found, *below) for line in _advice(each)]:
+    if advice := dict.fromkeys(line for each in (found, *below) for line in _advice(each)):
         lines += ["What to do:", *(f"  {line}" for line in advice), ""]
     lines += ["Conditions:", *_conditions(found.federation), ""]
     lines += ["Pods:", *(_pods(found.pods, now) or ["  none"])]
@@ -122,6 +133,8 @@ def _advice(found: Findings) -> list[str]:
         return [f"it is suspended: metisfl resume {meta['name']} -n {meta['namespace']}"]
     reasons = dict.fromkeys(each["reason"] for each in _conditions_with_problems(found))
     lines = [ADVICE[reason] for reason in reasons if reason in ADVICE]
+    if holds(found.federation, "Failed") and "parent" not in found.federation["spec"]:
+        lines.append("after fixing the cause, continue from the last version: metisfl retry NAME -n NS")
     return [line.replace("NAME", meta["name"]).replace("NS", meta["namespace"]) for line in dict.fromkeys(lines)]
 
 
@@ -139,12 +152,18 @@ def _pods(pods: Iterable[Json], now: datetime) -> list[str]:
         restarts = sum(container.get("restartCount", 0) for container in containers)
         ready = all(container.get("ready") for container in containers) and bool(containers)
         words = [
-            "ready" if ready else _reason_of(containers) or status.get("phase", "Pending"),
+            "ready" if ready else _init_state(status) or _reason_of(containers) or status.get("phase", "Pending"),
             f"{restarts} restarts" if restarts else "",
             since(pod["metadata"].get("creationTimestamp"), now),
         ]
         lines.append(f"  {pod['metadata']['name']}: {', '.join(filter(None, words))}")
     return lines
+
+
+def _init_state(status: Json) -> str:
+    """The state of the first init container that is not done; empty if there is none."""
+    waiting = next((each for each in status.get("initContainerStatuses", []) if not each.get("ready")), None)
+    return f"init container {waiting['name']}: {_reason_of([waiting]) or 'Running'}" if waiting else ""
 
 
 def _reason_of(containers: Iterable[Json]) -> str:

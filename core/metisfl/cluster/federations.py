@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
+from metisfl.cluster.formatting import condition, holds
 from metisfl.federation.names import LABEL_FEDERATION
 from metisfl.spec import API_GROUP, API_VERSION, PLURAL
 
@@ -42,11 +45,52 @@ def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
     """Set spec.suspend. Returns whether that changed anything. Raises ClusterError."""
     if federation(cluster, name)["spec"].get("suspend", False) is suspended:
         return False
+    _edit(cluster, name, {"suspend": suspended})
+    return True
+
+
+def retry(cluster: Cluster, name: str) -> None:
+    """Continue a failed federation from its last version. Raises ClusterError, also if it has not failed."""
+    found = federation(cluster, name)
+    if parent := found["spec"].get("parent"):
+        raise ClusterError(
+            f"'{name}' is a group, which continues with its parent: metisfl retry {parent['federation']}"
+        )
+    if not holds(found, "Failed"):
+        told = condition(found, "Progressing").get("message", "it has no status yet")
+        raise ClusterError(f"Federation '{name}' has not failed, so there is nothing to retry: {told}")
+    edited = _edit(cluster, name, {"retryRequestedAt": datetime.now(UTC).isoformat(timespec="milliseconds")})
+    if "retryRequestedAt" not in edited["spec"]:
+        raise ClusterError("the operator in this cluster cannot continue failed federations: upgrade it")
+
+
+def apply(cluster: Cluster, manifest: Json, *, dry_run: bool = False) -> Json:
+    """Create or change a Federation. Raises ClusterError."""
+    name = manifest["metadata"]["name"]
     try:
-        cluster.merge(_path(cluster, name), {"spec": {"suspend": suspended}})
+        applied: Json = cluster.apply(_path(cluster, name), manifest, dry_run=dry_run)
+    except RefusedError as error:
+        if error.code == 404 and not error.by_api_server:
+            raise _not_installed(cluster) from error
+        raise ClusterError(f"Federation '{name}' was refused in {cluster.location}: {error}") from error
+    return applied
+
+
+def delete(cluster: Cluster, name: str, uid: str) -> None:
+    """Delete a Federation with all its objects, unless it is gone or has another uid. Raises ClusterError."""
+    try:
+        cluster.delete(_path(cluster, name), uid)
+    except RefusedError as error:
+        if error.code not in (404, 409):
+            raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be deleted: {error}") from error
+
+
+def _edit(cluster: Cluster, name: str, spec: Json) -> Json:
+    try:
+        edited: Json = cluster.merge(_path(cluster, name), {"spec": spec})
     except RefusedError as error:
         raise ClusterError(f"Federation '{name}' in {cluster.location} cannot be changed: {error}") from error
-    return True
+    return edited
 
 
 def pods(cluster: Cluster, name: str) -> list[Json]:

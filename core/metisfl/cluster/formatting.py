@@ -23,6 +23,13 @@ def holds(federation: Json, kind: str) -> bool:
     return bool(condition(federation, kind).get("status") == "True")
 
 
+def has_ended(federation: Json) -> bool:
+    """Whether it is complete or has failed, and the operator has seen its last edit, which may continue it."""
+    generation = federation.get("metadata", {}).get("generation", 0)
+    seen = condition(federation, "Progressing").get("observedGeneration", generation) >= generation
+    return seen and (holds(federation, "Complete") or holds(federation, "Failed"))
+
+
 def main_condition(federation: Json) -> str:
     """The most informative condition, as `Type: reason: message`."""
     for kind, wanted in (

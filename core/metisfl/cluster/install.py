@@ -16,12 +16,12 @@ CHART_NAMESPACE = "metisfl-system"
 _IMAGE_VARIABLES = {OperatorVariable.CONTROLLER_IMAGE: "controller", OperatorVariable.LEARNER_IMAGE: "learner"}
 
 
-def controller_image() -> str:
-    """The controller image of this release."""
+def default_image(role: str) -> str:
+    """The image of this release for `role`: controller or learner."""
     text = files("metisfl.cluster").joinpath("operator.yaml").read_text(encoding="utf-8")
     (deployment,) = (found for found in yaml.safe_load_all(text) if found["kind"] == "Deployment")
     variables = deployment["spec"]["template"]["spec"]["containers"][0]["env"]
-    return str(next(each["value"] for each in variables if each["name"] == OperatorVariable.CONTROLLER_IMAGE))
+    return str(next(each["value"] for each in variables if _IMAGE_VARIABLES.get(each["name"]) == role))
 
 
 def installation(namespace: str, images: Mapping[str, str], with_crd: bool) -> str:

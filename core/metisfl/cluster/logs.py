@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from metisfl.cluster.access import Cluster, ClusterError, RefusedError
+from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl.cluster.controller import progress
 from metisfl.federation.names import controller_name
 
@@ -26,7 +26,7 @@ def read_log(
     pod = pod_name(federation, learner)
     query = {"follow": str(follow).lower(), "tailLines": str(tail), "previous": str(previous).lower()}
     try:
-        stream = cluster.stream(f"/api/v1/namespaces/{cluster.namespace}/pods/{pod}/log", query)
+        stream = _open(cluster, f"/api/v1/namespaces/{cluster.namespace}/pods/{pod}", query)
     except RefusedError as error:
         if error.code == 404:
             if learner and (words := _last_error(cluster, federation, learner)):
@@ -39,6 +39,26 @@ def read_log(
         raise ClusterError(f"the log of pod '{pod}' in {cluster.location} cannot be read: {error}") from error
     with stream:
         yield from stream.lines()
+
+
+def _open(cluster: Cluster, pod: str, query: dict[str, str]) -> Stream:
+    """`pod`: its path. The API server refuses for a pod with several containers, or one that is initialising."""
+    try:
+        return cluster.stream(f"{pod}/log", query)
+    except RefusedError as error:
+        container = _telling_container(cluster.get(pod)) if error.code == 400 else None
+        if container is None:
+            raise
+    return cluster.stream(f"{pod}/log", {**query, "container": container})
+
+
+def _telling_container(pod: Json) -> str | None:
+    """The first container that has not become ready, or else the main one; None if there is no choice."""
+    status = pod.get("status", {})
+    containers = [*status.get("initContainerStatuses", []), *status.get("containerStatuses", [])]
+    if len(containers) < 2:
+        return None
+    return str(next((each for each in containers if not each.get("ready")), pod["spec"]["containers"][0])["name"])
 
 
 def _last_error(cluster: Cluster, federation: str, learner: str) -> str:

@@ -10,8 +10,9 @@ from typing import Protocol
 
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.rounds import RoundLog
-from metisfl.cluster.access import ClusterError, Json
-from metisfl.cluster.formatting import holds, main_condition
+from metisfl.cluster import controller, federations
+from metisfl.cluster.access import Cluster, ClusterError, Json
+from metisfl.cluster.formatting import condition, has_ended, holds, main_condition
 from metisfl.display.interface import Display, Snapshot
 from metisfl.display.warnings import NewWarnings
 from metisfl.spec import parse_federation
@@ -31,6 +32,23 @@ class Source(Protocol):
     def rounds(self, after: int, limit: int) -> Sequence[RoundDocument]: ...
 
 
+@dataclass(frozen=True)
+class ClusterSource:
+    """Implements `Source` for a Federation in a cluster."""
+
+    cluster: Cluster
+    name: str
+
+    def federation(self) -> Json:
+        return federations.federation(self.cluster, self.name)
+
+    def progress(self) -> FederationDocument:
+        return controller.progress(self.cluster, self.name)
+
+    def rounds(self, after: int, limit: int) -> list[RoundDocument]:
+        return controller.rounds(self.cluster, self.name, after, limit)
+
+
 @dataclass
 class Watch:
     """`sleep` and `monotonic` are those of `time`, except in tests."""
@@ -43,15 +61,18 @@ class Watch:
     _log: RoundLog = field(default_factory=RoundLog)
     _warnings: NewWarnings = field(default_factory=NewWarnings)
 
-    def run(self) -> Json:
-        """Returns the Federation object once it is Complete or Failed. Raises ClusterError, SpecError."""
+    def run(self, seconds: float | None = None) -> Json:
+        """Returns the Federation object once it is Complete or Failed. Raises ClusterError, SpecError, and TimeoutError
+        after `seconds`."""
         found = self.source.federation()
         self.display.open(parse_federation(found), "")
-        heard = self.monotonic()
+        began = heard = self.monotonic()
         while True:
             self._show(found)
-            if holds(found, "Complete") or holds(found, "Failed"):
+            if has_ended(found):
                 return found
+            if seconds is not None and self.monotonic() - began >= seconds:
+                raise TimeoutError(f"the federation has not ended within {seconds:g} s: {_state(found)}")
             self.sleep(POLL_SECONDS)
             try:
                 found, heard = self.source.federation(), self.monotonic()
@@ -72,7 +93,11 @@ class Watch:
             if not document.state.final:  # the caller prints the final list
                 for line in self._warnings.lines(document.warnings):
                     self.display.note(line)
-            self._last_message = ""
+            if condition(found, "Progressing").get("status") == "False" and not document.state.final:
+                # The controller knows nothing of pods that cannot start.
+                self._note(main_condition(found))
+            else:
+                self._last_message = ""
         else:
             self._note(main_condition(found))
 
@@ -80,3 +105,7 @@ class Watch:
         if text != self._last_message:
             self._last_message = text
             self.display.note(text)
+
+
+def _state(found: Json) -> str:
+    return str(condition(found, "Progressing").get("message") or main_condition(found))

@@ -9,6 +9,9 @@ LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 
 TABLES = ("pandas", "pyarrow", "openpyxl")
 
+CLUSTER = ("kubernetes", "packaging", "pathspec")
+"""Modules that submitting a project needs."""
+
 
 def lacking(extra: str, *modules: str) -> str | None:
     """`requires …, which is not installed; run …` if a module of an extra is missing."""

@@ -116,7 +116,7 @@ def definition_of(
     federation: Path | Mapping[str, Any], learner: type | None, overrides: Mapping[str, object]
 ) -> Definition:
     """Raises DefinitionError and LearnerCodeError."""
-    changes = [f"{path}={_yaml(value)}" for path, value in overrides.items()]
+    changes = as_changes(overrides)
     definition = _read(federation, changes)
     learner = learner or learner_of_program(definition.federation.spec.learner.entrypoint)
     if learner is None:
@@ -138,5 +138,6 @@ def _read(federation: Path | Mapping[str, Any], changes: list[str]) -> Definitio
         raise DefinitionError(f"the federation is no plain dictionary: {error}") from error
 
 
-def _yaml(value: object) -> str:
-    return value if isinstance(value, str) else json.dumps(value)
+def as_changes(overrides: Mapping[str, object]) -> list[str]:
+    """The same as values of the option --set."""
+    return [f"{path}={value if isinstance(value, str) else json.dumps(value)}" for path, value in overrides.items()]

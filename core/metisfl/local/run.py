@@ -146,7 +146,7 @@ def conclude(
         versions=installed_versions(),
     )
     write_report(record, folder.report)
-    # Written last, because a run with a final summary cannot be resumed.
+    # Written last, because a run with a final summary counts as ended.
     write_text(folder.summary, record.model_dump_json(by_alias=True, indent=2, exclude={"activities"}))
     return Outcome(
         complete=document.state is FederationState.COMPLETE,

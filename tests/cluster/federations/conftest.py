@@ -6,6 +6,10 @@ import base64
 import copy
 import fcntl
 import json
+import os
+import re
+import subprocess
+import sys
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
@@ -84,6 +88,13 @@ class Lab:
         """As `kill -9` would: no time to say goodbye."""
         self.kubectl("delete", "pod", pod, "-n", self.namespace, "--force", "--grace-period=0", "--wait=false")
 
+    def metisfl(self, *arguments: str) -> str:
+        """What the command prints, also if it fails."""
+        command = [sys.executable, "-m", "metisfl", *arguments, "-n", self.namespace]
+        environment = os.environ | {"KUBECONFIG": str(self.kubectl.kubeconfig)}
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
+        return done.stdout + done.stderr
+
     def events(self, name: str) -> list[tuple[str, str, str]]:
         """(type, reason, message) of a Federation's events."""
         fields = f"involvedObject.kind=Federation,involvedObject.name={name}"
@@ -158,6 +169,8 @@ def operator(kubectl: Any, kubeconfig: Path, images: Mapping[str, str]) -> Itera
     ):
         operator = Operator(helm, chart, values)
         operator.uninstall()
+        # If the Helm command has installed another version of it, its fields would conflict.
+        kubectl("delete", "crd", "federations.metisfl.dev", "--ignore-not-found", "--timeout=60s", timeout=70)
         operator.install()
         try:
             yield operator
@@ -233,3 +246,48 @@ def example() -> Callable[..., dict[str, Any]]:
         return document
 
     return load
+
+
+@dataclass(frozen=True)
+class Tiny:
+    """Federations of tiny.py, each with a ConfigMap of the same name."""
+
+    lab: Lab
+
+    def code(self, name: str, **constants: object) -> None:
+        """Creates or edits the ConfigMap, with other values for constants of the module."""
+        text = Path(__file__).with_name("tiny.py").read_text()
+        for constant, value in constants.items():
+            text = re.sub(rf"^{constant} = .*$", f"{constant} = {value!r}", text, flags=re.MULTILINE)
+        self.lab.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"tiny.py": text}})
+
+    def start(self, name: str, group: dict[str, Any], seconds: float = 0, **spec: Any) -> None:
+        """With one group, named a. `seconds`: how long a training takes."""
+        learner = {"entrypoint": "tiny:Tiny", "sourceRef": {"name": name}, "parameters": {"seconds": str(seconds)}}
+        spec = {"learner": learner, "learnerGroups": [{"name": "a", **group}], "termination": {"maxRounds": 2}, **spec}
+        self.lab.apply(
+            {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
+        )
+
+    def until_round(self, name: str, number: int) -> None:
+        self.lab.until(f"round {number}", lambda: self.lab.status(name).get("currentRound", 0) >= number, 240)
+
+    def until_ended(self, name: str, rounds: int) -> float:
+        """Returns the model's value."""
+        self.until_round(name, rounds)
+        return float(self.lab.until_complete(name)["metrics"][0]["value"])
+
+
+@pytest.fixture
+def restricted_lab(operator: Operator, kubectl: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+    """A namespace for one test, which only admits restricted pods. The product's commands use this cluster."""
+    monkeypatch.setenv("KUBECONFIG", str(kubectl.kubeconfig))
+    monkeypatch.setattr(config.kube_config, "KUBE_CONFIG_DEFAULT_LOCATION", str(kubectl.kubeconfig))
+    with _namespace(kubectl) as name:
+        kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
+        yield Lab(kubectl, name)
+
+
+@pytest.fixture
+def tiny(restricted_lab: Lab) -> Tiny:
+    return Tiny(restricted_lab)

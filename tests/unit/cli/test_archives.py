@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import Result
 
-from metisfl.cluster.install import controller_image
+from metisfl.cluster.install import default_image
 from metisfl.federation.partitions import PartitionPlan
 from tests.unit.archive.test_archive import archive
 from tests.unit.cli.api_server import Answer, ApiServer, federation, status
@@ -117,7 +117,7 @@ def test_an_archive_becomes_a_claim_that_a_federation_can_go_on_from(
     plan = PartitionPlan.parse(claim["metadata"]["annotations"]["metisfl.dev/partition-plan"])
     assert plan == PartitionPlan(count=4, offsets={"a": 0, "b": 2}, sizes={"a": 2, "b": 1})
     (container,) = made["spec"]["containers"]
-    assert container["image"] == controller_image()
+    assert container["image"] == default_image("controller")
     assert container["command"][-4:] == ["--bytes", str(len(CONTENT)), "--sha256", DIGEST]
     assert made["spec"]["volumes"] == [{"name": "state", "persistentVolumeClaim": {"claimName": "digits-restored"}}]
     assert server.sent == [(RECEIVER, CONTENT)]

@@ -254,6 +254,21 @@ def test_logs_are_readable_or_raw(server: ApiServer, metisfl: Metisfl) -> None:
     assert metisfl("logs", "digits", "--learner", "silo-0").output == "of the learner\n"
 
 
+def test_the_log_is_that_of_the_container_that_keeps_a_pod_from_starting(server: ApiServer, metisfl: Metisfl) -> None:
+    pod, query = "/api/v1/namespaces/lab/pods/digits-silo-0", "?follow=false&tailLines=200&previous=false"
+    statuses = {
+        "initContainerStatuses": [{"name": "done", "ready": True}, {"name": "fetch", "ready": False}],
+        "containerStatuses": [{"name": "learner", "ready": False}],
+    }
+    server.answers = {
+        OBJECT: answer(federation()),
+        pod: answer({"spec": {"containers": [{"name": "learner"}]}, "status": statuses}),
+        f"{pod}/log{query}": status(400, 'container "learner" is waiting to start: PodInitializing'),
+        f"{pod}/log{query}&container=fetch": (200, {}, b"no such bucket"),
+    }
+    assert metisfl("logs", "digits", "--learner", "silo-0").output == "no such bucket\n"
+
+
 def test_a_log_is_followed_line_by_line(server: ApiServer, metisfl: Metisfl) -> None:
     watched = threading.Event()
 

@@ -179,7 +179,7 @@ class RunFolder:
                     self._restore(kept, federation)
                 self._describe(federation, uid)
                 self._prepare_access(federation, uid)
-                if self._is_final():
+                if self.has_ended():
                     write_text(self.continued, str(time.time()))
                     self.summary.unlink()
                 undo.pop_all()
@@ -265,7 +265,7 @@ class RunFolder:
         if self.root.is_dir() and any(self.root.iterdir()):
             if RunIdentity.of(self.root) is None:
                 raise RunFolderError(f"{self.root} is not empty; choose an empty or new folder with --output")
-            if self._is_final():
+            if self.has_ended():
                 raise RunFolderError(f"{self.root} contains a run that has ended; {_ANOTHER}")
             raise RunFolderError(
                 f"{self.root} contains a run that has not ended; continue it with --resume, or {_ANOTHER}"
@@ -280,7 +280,7 @@ class RunFolder:
             raise RunFolderError(
                 f"{self.root} contains a run of federation '{run.federation}', not of '{federation.metadata.name}'"
             )
-        if self._is_final():
+        if self.has_ended():
             self._check_more_to_do(federation)
         self._check_fixed_fields(federation, run.uid)
         return run.uid
@@ -308,7 +308,8 @@ class RunFolder:
                 advice = "start the group as before, or delete this folder to let it continue without masks"
             raise RunFolderError(f"the run in {self.root} cannot be resumed: {error}; {advice}") from error
 
-    def _is_final(self) -> bool:
+    def has_ended(self) -> bool:
+        """Whether the run in the folder is complete or has failed. Raises RunFolderError."""
         try:
             summary: dict[str, Any] = json.loads(self.summary.read_text(encoding="utf-8"))
         except FileNotFoundError:

@@ -1,0 +1,79 @@
+"""A project with a subpackage, a settings file and a requirement, from its folder to a model."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import metisfl
+from tests.cluster.test_images import pod, service
+from tests.package_index import write_wheel
+
+LEARNER = """
+import json
+import scales, units
+from clinic.models import tiny
+
+with open("settings.json") as file:
+    tiny.STEP = json.load(file)["step"] * float(scales.VERSION) * float(units.VERSION)
+Clinic = tiny.Tiny
+"""
+FEDERATION = """
+apiVersion: metisfl.dev/v1alpha1
+kind: Federation
+metadata: {name: clinic}
+spec:
+  learner: {entrypoint: "learner:Clinic"}
+  termination: {maxRounds: 2}
+  learnerGroups: [{name: a}]
+"""
+
+
+def serve(lab: Any, image: str, index: Path) -> None:
+    """The folder as a package index at http://index:8080."""
+    wheels = {file.name: file for file in index.glob("*/*.whl")}
+    content = {name: base64.b64encode(file.read_bytes()).decode() for name, file in wheels.items()}
+    items = [{"key": name, "path": str(file.relative_to(index))} for name, file in wheels.items()]
+    lab.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "index"}, "binaryData": content})
+    lab.apply(service("index", "index"))
+    command = ["python", "-m", "http.server", "--directory", "/index", "8080"]
+    volumes = [{"name": "index", "configMap": {"name": "index", "items": items}}]
+    mounts = [{"name": "index", "mountPath": "/index"}]
+    lab.apply(pod("index", image, command, volumes=volumes, mounts=mounts, terminationGracePeriodSeconds=0))
+
+
+def test_pods_run_the_project_with_the_versions_of_its_submission(
+    restricted_lab: Any, images: Mapping[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The pods' index has newer versions than this machine's."""
+    folder, here, there = tmp_path / "clinic", tmp_path / "here", tmp_path / "there"
+    files = {
+        "federation.yaml": FEDERATION,
+        "learner.py": LEARNER,
+        "clinic/models/tiny.py": Path(__file__).with_name("tiny.py").read_text(),
+        "settings.json": '{"step": 5}',
+        "requirements.txt": "--trusted-host index\nscales",
+    }
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    for index, newer in ((here, []), (there, ["9.0"])):
+        links = [write_wheel(index, "scales", version, "units", "numpy") for version in ("2.0", *newer)]
+        links += [write_wheel(index, "units", version) for version in ("3.0", *newer)]
+        if index is here:
+            monkeypatch.setenv("PIP_FIND_LINKS", " ".join(map(str, links)))
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    serve(restricted_lab, images["operator"], there)
+
+    handle = metisfl.submit(folder, namespace=restricted_lab.namespace, index_url="http://index:8080")
+    result = handle.wait(240, output=tmp_path / "out")
+    assert result.model["w"].tolist() == [2 * 5 * 2.0 * 3.0]
+    assert (result.rounds, list(result.metrics["w"])) == (2, [30.0, 60.0])
+    assert result.report.is_file()
+    assert handle.status().state == "Complete"
+    assert "round committed" in handle.logs()
+    handle.delete()

@@ -1,0 +1,76 @@
+"""`metisfl.submit` against a real API server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import metisfl
+from metisfl.api import FederationState
+from tests.integration.operator.test_editions import end, look, pod_spec
+from tests.integration.operator.world import World
+from tests.unit.operator.pod_security import violations
+from tests.unit.submission.conftest import FEDERATION
+from tests.waiting import eventually
+
+
+@pytest.fixture
+def folder(control_plane: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr("kubernetes.config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION", str(control_plane.kubeconfig))
+    files = {"federation.yaml": FEDERATION.replace("clinic", "demo"), "learner.py": "", "requirements.txt": "click"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    return tmp_path
+
+
+def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder: Path) -> None:
+    handle = metisfl.submit(folder, namespace=world.space.name)
+    assert handle.status().state == "Pending"
+    with pytest.raises(TimeoutError, match="is the operator running"):
+        handle.wait(0, progress=False)
+    world.controller.uid = handle.uid
+    world.reconcile()
+    (source,) = (name for name in world.space.names("configmaps") if "-source-" in name)
+    pod = pod_spec(world, "demo-a")
+    assert violations(pod) == []
+    assert [each["name"] for each in pod["initContainers"]] == ["metisfl-project"]
+    assert pod["containers"][0]["workingDir"] == "/workspace"
+    assert source in str(pod["volumes"])
+
+    handle.suspend()
+    again = metisfl.submit(folder, namespace=world.space.name, overrides={"termination.maxRounds": 7})
+    spec = world.space.get("federations", "demo")["spec"]
+    assert (again.uid, spec["termination"]["maxRounds"], spec["suspend"]) == (handle.uid, 7, True)
+    handle.resume()
+    with pytest.raises(metisfl.RunError, match="has not failed"):
+        handle.retry()
+
+    world.space.pods("demo-a-0", "demo-controller-0")
+    world.space.pod_runs("demo-controller-0")
+    end(world, FederationState.FAILED, "LearnersFailed")
+    with pytest.raises(metisfl.RunError, match="Failed: LearnersFailed: it is over"):
+        handle.wait(progress=False)
+    handle.retry()
+    with pytest.raises(TimeoutError):
+        handle.wait(0, progress=False)
+    look(world)
+    assert handle.status().state == "WaitingForController"
+    handle.delete()
+    eventually(lambda: source not in world.space.names("configmaps"), "the code is deleted with its federation", 60)
+
+
+def test_restricted_egress_is_not_widened(world: World, folder: Path) -> None:
+    world.space.create(
+        "networkpolicies", {"metadata": {"name": "deny"}, "spec": {"podSelector": {}, "policyTypes": ["Egress"]}}
+    )
+    with pytest.raises(
+        metisfl.RunError, match=r"(?s)NetworkPolicy deny restricts.*RUN pip install -r requirements.txt"
+    ):
+        metisfl.submit(folder, namespace=world.space.name)
+    assert world.space.names("federations") == []
+    assert not [name for name in world.space.names("configmaps") if "-source-" in name]
+    metisfl.submit(folder, namespace=world.space.name, index_url="http://mirror.example.test/simple")
+    world.reconcile()
+    assert world.space.get("networkpolicies", "demo--learners")["spec"]["policyTypes"] == ["Ingress"]

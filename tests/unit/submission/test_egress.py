@@ -1,0 +1,34 @@
+"""Whether NetworkPolicies keep learners from reaching a package index."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from metisfl.spec import FederationFile
+from metisfl.submission.egress import restricted_by
+from metisfl_operator import names
+from tests.unit.submission.conftest import FEDERATION
+
+DENY = {"podSelector": {}, "policyTypes": ["Egress"]}
+OTHER_PODS = {"matchExpressions": [{"key": "app.kubernetes.io/component", "operator": "NotIn", "values": ["learner"]}]}
+
+
+@pytest.mark.parametrize(
+    ("policies", "restricted"),
+    [
+        ([], False),
+        ([DENY], True),
+        ([{**DENY, "policyTypes": ["Ingress"]}], False),
+        ([{**DENY, "podSelector": {"matchLabels": names.labels("clinic", names.LEARNER, "a")}}], True),
+        ([{**DENY, "podSelector": OTHER_PODS}], False),
+        ([{**DENY, "egress": [{"ports": [{"port": 53}, {"port": 443, "protocol": "UDP"}]}]}], True),
+        ([{**DENY, "egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8"}}]}]}], True),
+        ([DENY, {**DENY, "egress": [{"ports": [{"port": 400, "endPort": 500}]}]}], False),
+        ([DENY, {**DENY, "egress": [{"to": [{"ipBlock": {"cidr": "0.0.0.0/0"}}]}]}], False),
+    ],
+)
+def test_a_pod_may_do_what_any_policy_that_selects_it_allows(policies: list[dict[str, Any]], restricted: bool) -> None:
+    named = {f"policy {number}": spec for number, spec in enumerate(policies)}
+    assert restricted_by(named, FederationFile(FEDERATION).federation()) == ("policy 0" if restricted else None)
