@@ -26,10 +26,17 @@ spec:
     learningRate: "0.05"
   termination:
     maxRounds: 20
+  # Volumes only apply in a cluster.
   learnerGroups:
     - name: hospital-a
       parameters: {data: data/hospital-a.csv}
+      volumes: [{name: data, persistentVolumeClaim: {claimName: hospital-a}}]
+      volumeMounts: [{name: data, mountPath: /workspace/data}]
     - name: hospital-b
       parameters: {data: data/hospital-b.csv}
+      volumes: [{name: data, persistentVolumeClaim: {claimName: hospital-b}}]
+      volumeMounts: [{name: data, mountPath: /workspace/data}]
     - name: hospital-c
       parameters: {data: data/hospital-c.csv}
+      volumes: [{name: data, persistentVolumeClaim: {claimName: hospital-c}}]
+      volumeMounts: [{name: data, mountPath: /workspace/data}]

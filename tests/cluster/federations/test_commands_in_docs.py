@@ -80,8 +80,8 @@ def not_installed(operator: Any) -> Iterator[None]:
     operator.install()
 
 
-def run(script: str, environment: dict[str, str], folder: Path) -> None:
-    """Run lines of a shell until one fails; what runs in the background ends with them."""
+def run(script: str, environment: dict[str, str], folder: Path) -> str:
+    """Run lines of a shell until one fails, and return their output; what runs in the background ends with them."""
     ended = "trap 'kill $(jobs -p) 2>/dev/null || true' EXIT"
     done = subprocess.run(
         ["bash", "-e", "-x", "-c", f"{ended}\n{script}"],
@@ -94,6 +94,7 @@ def run(script: str, environment: dict[str, str], folder: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout
+    return done.stdout
 
 
 @pytest.mark.skipif("METISFL_TEST_IMAGES" in os.environ, reason="the README's commands load images into the cluster")
@@ -108,6 +109,16 @@ def test_the_readmes_own_learner_trains_in_the_cluster(lab: Any, environment: di
     run(commands("README.md", "Your own learner"), environment, folder)
     lab.until_complete("own-learner")
     lab.delete("own-learner")
+
+
+@pytest.mark.slow
+def test_the_tutorials_folder_trains_in_pods(images: Any, environment: dict[str, str], tmp_path: Path) -> None:
+    project = shutil.copytree(ROOT / "examples" / "own-data", tmp_path / "own-data")
+    output = run(commands("docs/tutorial.md", "In a cluster"), {**environment, "IMAGE": images["learner"]}, project)
+    assert load_file(project / "tumours.safetensors")
+    assert re.search(r"data/hospital-a.csv.* \(data", output), "the tables are listed as not sent"
+    assert re.findall(r"Complete: MaxRoundsReached: all (\d+)", output) == ["20", "30"]
+    assert float(re.findall(r"accuracy (\d[.\d]*)", output)[-1]) > 0.9
 
 
 def test_a_site_joins_from_outside(lab: Any, environment: dict[str, str], folder: Path) -> None:
