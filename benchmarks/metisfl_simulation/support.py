@@ -25,7 +25,7 @@ SIMULATED = frozenset(
     (
         *_below("learner", "entrypoint sourceRef parameters partitions"),
         *_below("initialModel", "from file url sha256 federation"),
-        *_below("table", "columns target scaling"),
+        *_below("table", "columns target scaling statistics minCount"),
         *_below("training", "epochs steps batchSize learningRate proximalMu"),
         *_below("evaluation", "everyRounds evaluatorWaitSeconds localBaseline best"),
         "protocol.type",
@@ -61,6 +61,7 @@ IRRELEVANT = frozenset(
 REFUSED: Mapping[str, str] = {
     "privacy.secureAggregation": "clients exchange no keys; without it, the model is the same up to rounding",
     "learnerGroups.aggregator": "all clients are connected to one controller",
+    "table.statistics": "clients add up no statistics; set it to Disabled, and table.scaling to Range or None",
     "parent": "all clients are connected to one controller",
     "transport.compression": "the time of a transfer is computed from its uncompressed size",
     "security.revoked": "clients have no certificates",
@@ -73,6 +74,8 @@ def refusals(spec: FederationSpec) -> list[str]:
     """One line for each field that is set and cannot be simulated."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     paths = dict.fromkeys(path for key, value in document.items() for path in _unsupported(key, value))
+    if spec.table is not None and spec.table.has_statistics:  # also by default
+        paths["table.statistics"] = None
     return [
         f"spec.{path} cannot be simulated: {REFUSED.get(path, 'remove it, or use `metisfl run`')}" for path in paths
     ]

@@ -50,6 +50,8 @@ from metisfl_controller.server.events import Events
 from metisfl_controller.server.requests import request_routes
 from metisfl_controller.server.rest import build_app
 from metisfl_controller.server.servicer import Servicer
+from metisfl_controller.server.statistics import statistics_routes
+from metisfl_controller.server.sums_call import SumsCall
 from metisfl_controller.server.upload_call import UploadCall
 from metisfl_controller.settings import Address, Settings
 from metisfl_controller.state.committed import CommittedState
@@ -253,6 +255,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     app = build_app(conductor, events)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
+    app.include_router(statistics_routes(conductor))
     if conductor.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))
     return TokenGuard(app, token_source(settings.api_token_file)) if settings.api_token_file else app
@@ -271,6 +274,7 @@ async def _start_grpc(conductor: Conductor, security: Security, address: Address
                     rpc.TASKS.name: limits.stream(servicer.tasks),
                     rpc.DOWNLOAD.name: limits.stream(servicer.download),
                     rpc.UPLOAD.name: limits.stream(UploadCall(conductor, security.gate).serve),
+                    rpc.SUMS.name: limits.stream(SumsCall(conductor, security.gate).serve),
                     rpc.LEAVE.name: limits.unary(servicer.leave),
                 }
             ),

@@ -4,5 +4,5 @@ from torch import nn
 
 
 def build_model():
-    """Ten measurements of a tumour in, scores for malignant (0) and benign (1) out."""
-    return nn.Sequential(nn.BatchNorm1d(10), nn.Linear(10, 16), nn.ReLU(), nn.Linear(16, 2))
+    """Ten scaled measurements of a tumour in, scores for malignant (0) and benign (1) out."""
+    return nn.Sequential(nn.Linear(10, 16), nn.ReLU(), nn.Linear(16, 2))

@@ -2,17 +2,18 @@
 
 import sys
 
-import numpy as np
 import torch
 from model import build_model
 from safetensors.torch import load_file
+
+from metisfl_learner.tables import read_inputs
 
 model = build_model()
 model.load_state_dict(load_file(sys.argv[1]))
 model.eval()
 
-table = np.loadtxt(sys.argv[2], delimiter=",", skiprows=1, dtype=np.float32)
+inputs = read_inputs(sys.argv[1], sys.argv[2])
 with torch.no_grad():
-    benign = model(torch.from_numpy(table[:, :10])).softmax(dim=1)[:, 1]
+    benign = model(torch.from_numpy(inputs)).softmax(dim=1)[:, 1]
 for row, probability in enumerate(benign[:5], start=1):
     print(f"row {row}: benign with probability {probability:.2f}")

@@ -114,10 +114,13 @@ class LearnerContext:
         `options`: decimal, separator, encoding, sheet and missing, for files that are ambiguous. Parameters such as
         `table.decimal` override them.
 
+        Call it in the constructor. While the statistics of all sites are not known, it ends the constructor, which is
+        called again later. So read the table first, and do not catch BaseException.
+
         Raises ValueError with row and column if the table does not match the declaration.
         """
         chosen = FileOptions(**options).overridden_by(self.parameters)
-        return self.tables.read(source, held_out, chosen, self.logger.info, self.warn)
+        return self.tables.read(source, held_out, chosen, self.logger, self.warn)
 
     def warn(self, reason: str, message: str, *, private: str = "") -> None:
         """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.

@@ -35,6 +35,8 @@ class Terms:
     """Not compared, as it changes when the federation gets its version 0."""
     plain_mean: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it only decides on a warning."""
+    statistics: str = ""
+    """Of that table, as JSON, once they are known."""
 
     @classmethod
     def of(cls, response: pb.JoinResponse) -> Terms:
@@ -59,6 +61,7 @@ class Terms:
             evaluator=response.evaluator,
             transport=transport,
             table=response.table,
+            statistics=response.statistics,
             secure_aggregation=response.secure_aggregation if response.HasField("secure_aggregation") else None,
             differential_privacy=_differential_privacy(response),
         )

@@ -21,6 +21,7 @@ from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.loop import Session
+from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.timeline import Timeline
 from metisfl_learner.user_code.worker import Worker
@@ -106,6 +107,7 @@ async def learn(
             fixed_seeds=True,
             private_training=terms.differential_privacy is not None,
             timeline=Timeline(terms.earlier_uids),
+            tables=TableAccess(terms.table, terms.statistics, terms.evaluator),
         )
         return prepare("test:Class", learner_class, context, terms.transport, terms.federation_uid)
 

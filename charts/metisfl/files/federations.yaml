@@ -172,11 +172,30 @@ spec:
                     description: Name of the column to predict. It is not an input, and is not scaled.
                   scaling:
                     enum:
+                    - Standard
                     - Range
                     - None
                     type: string
-                    default: None
-                    description: 'How numbers are scaled. Range: from min and max to -1 and 1. None: not at all.'
+                    default: Standard
+                    description: 'How numbers are scaled. Standard: by the mean and the standard deviation of all learners''
+                      training rows. Range: from min and max to -1 and 1. None: not at all.'
+                  statistics:
+                    enum:
+                    - BeforeTraining
+                    - Only
+                    - Disabled
+                    type: string
+                    default: BeforeTraining
+                    description: 'BeforeTraining: learners add up counts, means and histograms of their training rows, and
+                      missing numbers are filled with the mean. Only: the federation then ends. Disabled: missing numbers
+                      are filled with the middle between min and max.'
+                  minCount:
+                    default: 11
+                    description: Statistics show no smaller count, except 0. A learner with fewer values in a column adds
+                      nothing to it.
+                    maximum: 1000000
+                    minimum: 1
+                    type: integer
                 required:
                 - columns
                 type: object
@@ -186,6 +205,8 @@ spec:
                   message: a column of type Category needs values and has no min or max; one of type Number has no values
                 - rule: '!has(self.target) || self.columns.exists(c, c.name == self.target)'
                   message: target must be the name of one of the columns
+                - rule: self.scaling != 'Standard' || self.statistics != 'Disabled'
+                  message: scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None
                 - rule: self.scaling != 'Range' || self.columns.all(c, has(c.values) || (has(self.target) && c.name == self.target)
                     || (has(c.min) && has(c.max)))
                   message: scaling Range requires min and max for every column of type Number, except the target

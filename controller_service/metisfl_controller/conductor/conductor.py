@@ -37,6 +37,7 @@ from metisfl_controller.conductor.privacy import PrivacyAccount
 from metisfl_controller.conductor.requested_round import RequestedRound
 from metisfl_controller.conductor.round_requests import RoundRequests
 from metisfl_controller.conductor.serving import Serving
+from metisfl_controller.conductor.statistics import Statistics
 from metisfl_controller.conductor.summation.choice import summation_of
 from metisfl_controller.conductor.task_messages import stop_message, task_message
 from metisfl_controller.conductor.update_writer import UpdateWriter
@@ -175,6 +176,9 @@ class Conductor:
         self.requests = RoundRequests(
             requested, self.machine, self._versions, self._handle, self._background, clock, log
         )
+        self.statistics: Statistics | None = None
+        if (table := federation.spec.table) is not None:
+            self.statistics = Statistics(table, lambda: self.machine.plan, self.connections, self._background, log)
 
     def _rule_of(self, encoding: Encoding) -> Rule:
         spec = self.federation.spec
@@ -214,6 +218,8 @@ class Conductor:
                 "OpenMP's library is not installed (libgomp1 on Debian, libomp on macOS): "
                 "models are aggregated with Numba's own threads"
             )
+        if self.statistics is not None:
+            await self.statistics.start()
         if self.committed.layout is None:
             # Most models are float32, so their kernels are compiled while the learners connect.
             self._background.start(self._compile(usual_kernels(self.federation.spec)))

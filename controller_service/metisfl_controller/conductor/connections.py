@@ -223,8 +223,17 @@ class Connections:
         more = {need.capability for need in needs} - {need.capability for need in self.needs}
         self.needs = needs
         if more:
-            for learner in self.registry.present():
-                self._end_lease(learner, "the features that learners must support have changed", "Lost")
+            self.renew_all("the features that learners must support have changed")
+
+    def renew_all(self, why: str) -> None:
+        """All learners must join again."""
+        for learner in self.registry.present():
+            self._end_lease(learner, why, "Lost")
+
+    def drop(self, learner: Learner, lease: str) -> None:
+        """The connection of a learner that is not ready was lost. It joins again when it returns."""
+        if learner.lease == lease:
+            self._end_lease(learner, "", "Lost")
 
     def end_revoked(self, revoked: Collection[str]) -> None:
         """End the leases of revoked learners. They cannot join again."""

@@ -13,8 +13,11 @@ from typing import BinaryIO
 
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
+from metisfl.tables.preparation import is_similar
 from metisfl.wire.codecs import CodecError, Encoding
 from metisfl.wire.layout import Buffer, Layout, LayoutError
+from metisfl.wire.model_files import preparation_in
+from metisfl.wire.tensor_files import read_header
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.rule import Rule, Staged
@@ -85,6 +88,12 @@ class Versions:
             if differences := names.difference(committed.input_names):
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
             committed.input_names = names.extended_by(committed.input_names)
+            stored = preparation_in(read_header(file).metadata or {})
+            if stored and committed.store.preparation and not is_similar(stored, committed.store.preparation):
+                message = (
+                    "spec.initialModel was trained with another scaling of the table, and has to adapt to this one"
+                )
+                committed.warnings.add(WarningReason.SCALING_CHANGED, message)
             if skipped:
                 committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
             committed.take_layout(layout, unsent)

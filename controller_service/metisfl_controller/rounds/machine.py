@@ -183,6 +183,8 @@ class Machine:
                     self._interrupt("another model has been given")
             case m.EndRequested(complete, message):
                 self._end(Conclusion(RunReason.PARENT_ENDED, message, complete))
+            case m.Concluded(complete, reason, message):
+                self._end(Conclusion(reason, message, complete))
             case m.PlanChanged(plan):
                 self._next_plan = plan
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.

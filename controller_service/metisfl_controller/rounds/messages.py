@@ -178,6 +178,15 @@ class EndRequested:
 
 
 @dataclass(frozen=True)
+class Concluded:
+    """Work outside of the rounds, such as collecting statistics, ends the federation."""
+
+    complete: bool
+    reason: RunReason
+    message: str
+
+
+@dataclass(frozen=True)
 class Tick:
     """Time has passed."""
 
@@ -204,6 +213,7 @@ Event = (
     | Paused
     | Stopped
     | EndRequested
+    | Concluded
     | Tick
 )
 

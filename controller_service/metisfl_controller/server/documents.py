@@ -113,6 +113,8 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
         )
     if outcome is not None:
         return FederationState(outcome.state), outcome.reason, outcome.message
+    if conductor.statistics is not None and conductor.statistics.pending:
+        return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, conductor.statistics.progress
     if machine.why_idle:
         return FederationState.TRAINING, "", machine.why_idle
     if machine.phase is Phase.BETWEEN and machine.paused:

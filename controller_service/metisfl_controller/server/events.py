@@ -20,6 +20,7 @@ from metisfl.api.changes import (
     summaries,
 )
 from metisfl.api.rounds import PAGE, RECENT
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.display.estimate import time_left
 from metisfl.page.content import settings_document
 from metisfl_controller.conductor.conductor import Conductor
@@ -72,6 +73,7 @@ class _Known:
     rounds: dict[int, RoundDocument] = field(default_factory=dict)
     """The latest rounds, whose metrics may still arrive."""
     evaluations: list[EvaluationDocument] = field(default_factory=list)
+    statistics: StatisticsDocument | None = None
     complete: bool = False
     """False if there are more rounds or activities than fit in one event."""
 
@@ -139,6 +141,8 @@ class Events:
             found["federation"] = known.federation = federation
         if (ends_by := self._ends_by(known, document)) != known.ends_by:
             found["ends_by"] = known.ends_by = ends_by
+        if conductor.statistics is not None and conductor.statistics.document is not known.statistics:
+            found["statistics"] = known.statistics = conductor.statistics.document
         self._add_learners(known, document, found)
         activities = conductor.connections.activities
         if newest := list(activities.after(known.position.activity, _MAX_ACTIVITIES)):

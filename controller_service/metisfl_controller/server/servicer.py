@@ -40,7 +40,7 @@ class DisconnectedError(Exception):
 
 
 class Servicer:
-    """All calls of `metisfl.v1.Controller` except Enroll and Upload, which have separate modules."""
+    """All calls of `metisfl.v1.Controller` except Enroll, Upload and Sums, which have separate modules."""
 
     def __init__(self, conductor: Conductor, gate: Gate, audit: Audit) -> None:
         self._conductor = conductor
@@ -88,6 +88,8 @@ class Servicer:
             differential_privacy=differential_privacy_of(self._conductor.federation.spec.differential_privacy),
         )
         self._conductor.transport.tell(terms)
+        if self._conductor.statistics is not None:
+            terms.statistics = self._conductor.statistics.for_join
         if request.framework == AGGREGATOR:
             terms.group_settings = json.dumps(inherited_settings(self._conductor.federation.spec, at_site=True))
         return terms

@@ -161,3 +161,19 @@ CREATE TABLE IF NOT EXISTS sources (
   first_round INTEGER PRIMARY KEY,
   sha256      TEXT NOT NULL
 );
+
+-- The statistics of spec.table, and the sums that lead to them: see `state/statistics.py`.
+CREATE TABLE IF NOT EXISTS statistics (
+  id          INTEGER PRIMARY KEY CHECK (id = 1),
+  declaration TEXT NOT NULL,
+  document    TEXT NOT NULL
+);
+
+CREATE TABLE IF NOT EXISTS sums (
+  uid          TEXT NOT NULL,
+  declaration  TEXT NOT NULL,
+  question     TEXT NOT NULL,
+  contributors TEXT NOT NULL,
+  total        BLOB,
+  PRIMARY KEY (uid, declaration, question)
+);

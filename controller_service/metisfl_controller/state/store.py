@@ -55,6 +55,7 @@ from metisfl_controller.state.records import (
 from metisfl_controller.state.requests import forget_request
 from metisfl_controller.state.rule_states import RuleStates, StoredState
 from metisfl_controller.state.sources import Source, read_sources, record_source
+from metisfl_controller.state.statistics import StatisticsTables
 from metisfl_controller.state.version_table import VersionTable
 from metisfl_controller.state.warnings import read_warnings, write_warnings
 
@@ -105,6 +106,8 @@ class Store:
             )
         self.lost: list[int] = []
         """Versions whose files are missing, although this controller did not remove them. Nothing depends on them."""
+        self.preparation = ""
+        """How a table becomes the model's inputs, as JSON. Each new version's file stores it."""
         self.changed_fields: list[str] = []
         """Permitted changes of fixed fields since the last start."""
         try:
@@ -141,6 +144,7 @@ class Store:
         self.spent_before = self.privacy.newest()
         """The privacy that had been spent when this controller started."""
         self._masked_sums = MaskedSums(self._database, self.directory)
+        self.statistics = StatisticsTables(self._database, uid)
 
     def _start(self, uid: str, name: str, adopt: bool, federation: Federation | None) -> None:
         row = self._one("SELECT uid FROM federation")
@@ -480,7 +484,7 @@ class Store:
 
     def _write(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
         path = self.directory / "models" / model_file(version)
-        sha256, size = write_model(path, layout, model, version_metadata(version, layout, names))
+        sha256, size = write_model(path, layout, model, version_metadata(version, layout, names, self.preparation))
         return StoredVersion(version, sha256, size, time.time(), True, self._versions.describe(path))
 
     def _prune(self, keep: Set[int]) -> None:

@@ -19,6 +19,7 @@ from metisfl.api.documents import (
     RoundDocument,
     _Document,
 )
+from metisfl.api.statistics import StatisticsDocument
 
 MAX_LOST_NAMES = 20
 
@@ -96,6 +97,7 @@ class ChangesDocument(_Document):
     evaluations: list[EvaluationDocument] | None = Field(
         default=None, description="Each learner's own metrics of the newest version that learners have evaluated"
     )
+    statistics: StatisticsDocument | None = None
     activities: list[ActivityDocument] | None = None
     run: RunDocument | None = Field(default=None, description="Only in reports")
 

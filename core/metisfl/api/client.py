@@ -15,12 +15,15 @@ from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument
 from metisfl.api.access import token_headers
 from metisfl.api.documents import MAX_ACTIVITIES
 from metisfl.api.requests import EndRequest, RequestedRoundDocument, RoundRequest, TensorsDocument
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, Request, Response, StatusError
 from metisfl.host.downloads import SHA256_HEADER, save
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Response)
 Version: TypeAlias = int | Literal["best"]
+
+_JSON = {"Content-Type": "application/json"}
 
 
 class DocumentError(ControllerApiError):
@@ -59,6 +62,10 @@ class ControllerClient(Generic[R]):
     def activities(self) -> list[ActivityDocument]:
         """The learners' most recent activities, oldest first."""
         return self._read(Request("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
+
+    def statistics(self) -> StatisticsDocument:
+        """Of `spec.table`. Raises StatusError if there are none."""
+        return self._read(Request("GET", "/v1/statistics"), StatisticsDocument)
 
     def open_events(self, last_id: str) -> R:
         """Server-sent events after the one with this id, if one is given."""
@@ -112,6 +119,14 @@ class ControllerClient(Generic[R]):
         query = request.model_dump(mode="json", by_alias=True, exclude_none=True)
         return self._read(Request("POST", "/v1/rounds", query, body=model), RequestedRoundDocument)
 
+    def sum(self, question: str) -> bytes:
+        """The group's sum for a question in JSON (`metisfl.wire.sums`); empty while it is being collected."""
+        return self._send(Request("POST", "/v1/sums", headers=_JSON, body=question.encode()))
+
+    def replace_statistics(self, statistics: str) -> None:
+        """Give the group the federation's statistics, in JSON."""
+        self._send(Request("PUT", "/v1/statistics", headers=_JSON, body=statistics.encode()))
+
     def end(self, request: EndRequest) -> None:
         """End a group's federation, so that its learners exit."""
         self._send_json("POST", "/v1/federation/end", request.model_dump(by_alias=True))
@@ -125,7 +140,7 @@ class ControllerClient(Generic[R]):
 
     def _send_json(self, method: str, path: str, document: object) -> None:
         body = json.dumps(document).encode()
-        self._send(Request(method, path, headers={"Content-Type": "application/json"}, body=body))
+        self._send(Request(method, path, headers=_JSON, body=body))
 
     def _read(self, request: Request, kind: type[T]) -> T:
         try:

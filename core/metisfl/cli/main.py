@@ -18,6 +18,7 @@ from metisfl.cli.ledger import ledger
 from metisfl.cli.model import model
 from metisfl.cli.pods import logs, resume, retry, suspend
 from metisfl.cli.run import run
+from metisfl.cli.statistics import statistics
 from metisfl.cli.status import describe, status
 from metisfl.cli.submit import submit
 from metisfl.cli.terminal import replace_unsupported_characters
@@ -64,6 +65,7 @@ for _command in (
     describe,
     logs,
     model,
+    statistics,
     export,
     restore,
     suspend,

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from metisfl.api import ActivityDocument, EvaluationDocument, FederationDocument, ModelDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE
 from metisfl.api.client import ControllerClient, DocumentError, Version
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import Request
 from metisfl.archive import Manifest, verify
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
@@ -90,6 +91,17 @@ def models(cluster: Cluster, name: str) -> list[ModelDocument]:
 def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
     """What the learners did most recently. Raises as `progress`."""
     return _read(cluster, name, ControllerClient.activities)
+
+
+def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
+    """The statistics of spec.table. Raises ClusterError if there are none, or the controller does not respond."""
+    federation(cluster, name)
+    try:
+        return _client(cluster, name).statistics()
+    except RefusedError as error:
+        if error.code == 404 and not error.by_api_server:
+            raise ClusterError(f"the controller of '{name}' has no statistics: {error}") from error
+        raise ClusterError(_why_no_answer(error, name)) from error
 
 
 def event_lines(cluster: Cluster, name: str, last_id: str) -> Iterator[str]:

@@ -140,6 +140,7 @@ def conclude(
         models=findings.models,
         activities=findings.activities,
         evaluations=findings.evaluations,
+        statistics=findings.statistics,
         restarts=restarts,
         seconds=seconds,
         created_at=datetime.now(UTC),

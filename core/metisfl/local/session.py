@@ -24,6 +24,7 @@ from metisfl.api.access import page_address
 from metisfl.api.changes import evaluated_version
 from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog, read_rounds
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
 from metisfl.display.formatting import plural
 from metisfl.display.interface import Display, Snapshot
@@ -82,6 +83,7 @@ class Findings:
     evaluations: Sequence[EvaluationDocument]
     model: Path | None
     best: Path | None
+    statistics: StatisticsDocument | None = None
 
 
 class Session:
@@ -226,7 +228,7 @@ class Session:
         model = self._save_model(self._folder.model) if document.global_model else None
         self._folder.best.unlink(missing_ok=True)  # of a run that was resumed
         best = self._save_model(self._folder.best, document.best.version) if document.best else None
-        return Findings(document, rounds, models, activities, evaluations, model, best)
+        return Findings(document, rounds, models, activities, evaluations, model, best, self._statistics())
 
     def close(self) -> None:
         """Close the connection to the controller."""
@@ -234,6 +236,13 @@ class Session:
 
     def _token(self) -> str:
         return read_token(self._folder.token)
+
+    def _statistics(self) -> StatisticsDocument | None:
+        assert self._client is not None
+        try:
+            return self._client.statistics() if self._federation.spec.table else None
+        except ControllerApiError:
+            return None
 
     def _save_model(self, file: Path, version: int | None = None) -> Path | None:
         assert self._client is not None

@@ -74,6 +74,9 @@ class PolicySpec(SpecModel):
     """Both count all tasks in the ledger, also repeated ones and those of earlier federations."""
 
     send_initial_model: bool = True
+    send_statistics: bool = True
+    """Whether the learner may contribute to the statistics of `spec.table`."""
+
     secure_aggregation: MaskingPolicy | None = None
     """Updates must be masked."""
 

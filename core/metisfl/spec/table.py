@@ -35,7 +35,14 @@ class ColumnType(StrEnum):
     CATEGORY = "Category"
 
 
+class StatisticsMode(StrEnum):
+    BEFORE_TRAINING = "BeforeTraining"
+    ONLY = "Only"
+    DISABLED = "Disabled"
+
+
 class Scaling(StrEnum):
+    STANDARD = "Standard"
     RANGE = "Range"
     NONE = "None"
 
@@ -88,8 +95,21 @@ class TableSpec(SpecModel):
     target: Text | None = None
     """Name of the column to predict. It is not an input, and is not scaled."""
 
-    scaling: Scaling = Scaling.NONE
-    """How numbers are scaled. Range: from min and max to -1 and 1. None: not at all."""
+    scaling: Scaling = Scaling.STANDARD
+    """How numbers are scaled. Standard: by the mean and the standard deviation of all learners' training rows. Range:
+    from min and max to -1 and 1. None: not at all."""
+
+    statistics: StatisticsMode = StatisticsMode.BEFORE_TRAINING
+    """BeforeTraining: learners add up counts, means and histograms of their training rows, and missing numbers are
+    filled with the mean. Only: the federation then ends. Disabled: missing numbers are filled with the middle between
+    min and max."""
+
+    min_count: Annotated[int, Field(ge=1, le=1_000_000)] = 11
+    """Statistics show no smaller count, except 0. A learner with fewer values in a column adds nothing to it."""
+
+    @property
+    def has_statistics(self) -> bool:
+        return self.statistics is not StatisticsMode.DISABLED
 
     @property
     def inputs(self) -> list[ColumnSpec]:
@@ -138,6 +158,12 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         message="target must be the name of one of the columns",
         holds=lambda table: "target" not in table or any(c["name"] == table["target"] for c in table["columns"]),
         cel="!has(self.target) || self.columns.exists(c, c.name == self.target)",
+    ),
+    Constraint(
+        path=("spec", "table"),
+        message="scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None",
+        holds=lambda table: table["scaling"] != Scaling.STANDARD or table["statistics"] != StatisticsMode.DISABLED,
+        cel="self.scaling != 'Standard' || self.statistics != 'Disabled'",
     ),
     Constraint(
         path=("spec", "table"),

@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import BaseModel, ConfigDict
 
+from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.spec.table import ColumnSpec, Scaling, TableSpec
 
 Columns: TypeAlias = Mapping[str, NDArray[Any]]
@@ -42,9 +43,14 @@ class Preparation(BaseModel):
     numbers: dict[str, NumberPreparation]
 
     @classmethod
-    def of(cls, table: TableSpec) -> Self:
-        numbers = {column.name: _of_number(column, table.scaling) for column in table.inputs if column.is_number}
-        return cls(table=table, numbers=numbers)
+    def of(cls, table: TableSpec, statistics: StatisticsDocument | None) -> Self:
+        """Raises ValueError if the scaling needs statistics that a column does not have."""
+        known = {column.name: column for column in statistics.columns} if statistics else {}
+        numbers = (column for column in table.inputs if column.is_number)
+        return cls(table=table, numbers={each.name: _of_number(each, table, known.get(each.name)) for each in numbers})
+
+    def to_json(self) -> str:
+        return self.model_dump_json(by_alias=True, exclude_none=True)
 
     @property
     def features(self) -> list[str]:
@@ -74,11 +80,27 @@ class Preparation(BaseModel):
         return np.ascontiguousarray(inputs.T)
 
 
-def _of_number(column: ColumnSpec, scaling: Scaling) -> NumberPreparation:
+def is_similar(one: str, other: str) -> bool:
+    """Whether two preparations in JSON scale each number alike, up to a tenth of its scale. Raises ValueError."""
+    first, second = (Preparation.model_validate_json(each).numbers for each in (one, other))
+    pairs = [(first[name], second[name]) for name in first.keys() & second.keys()]
+    return all(max(abs(a.offset - b.offset), abs(a.scale - b.scale)) <= 0.1 * a.scale for a, b in pairs)
+
+
+def _of_number(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:
+    mean = statistics.mean if statistics else None
+    if table.scaling is Scaling.STANDARD:
+        if statistics is None or mean is None:
+            raise ValueError(
+                f"column '{column.name}' cannot be scaled, because no learner has table.minCount ({table.min_count}) "
+                "training rows with a value in it; remove the column, lower minCount, or choose another scaling"
+            )
+        return NumberPreparation(offset=mean, scale=statistics.deviation or 1.0, fill=mean)
     if column.min is None or column.max is None:
-        return NumberPreparation()
+        return NumberPreparation(fill=mean)
     low, high = float(column.min), float(column.max)
     middle = (low + high) / 2
-    if scaling is Scaling.RANGE:
-        return NumberPreparation(offset=middle, scale=(high - low) / 2, fill=middle)
-    return NumberPreparation(fill=middle)
+    fill = middle if mean is None else mean
+    if table.scaling is Scaling.RANGE:
+        return NumberPreparation(offset=middle, scale=(high - low) / 2, fill=fill)
+    return NumberPreparation(fill=fill)

@@ -15,6 +15,7 @@ from metisfl.wire.layout import Layout
 from metisfl.wire.tensor_files import mapped, read_header, widest_first
 
 _INPUT_NAMES = "metisfl.input_names"
+_PREPARATION = "metisfl.preparation"
 _ORDER = "metisfl.order"
 """The names of the tensors in the model's order, if the file has another: it sorts them by the size of their dtype."""
 
@@ -48,13 +49,28 @@ def check_input_names(weights: Mapping[str, object], own: InputNames) -> None:
         raise ValueError(f"these are not the input names that the model was trained with: {'; '.join(differences)}")
 
 
-def version_metadata(version: int, layout: Layout, input_names: InputNames) -> dict[str, str]:
-    """The metadata for the file of a version."""
+def read_preparation(path: str | os.PathLike[str]) -> str:
+    """How a table becomes the model's inputs, as JSON; empty if the file does not say. Raises as `read_model`."""
+    with Path(path).open("rb") as file:
+        try:
+            return preparation_in(read_header(file).metadata or {})
+        except (ValueError, TypeError) as error:
+            raise ValueError(f"{path} is not a complete safetensors file: {error}") from error
+
+
+def preparation_in(metadata: Mapping[str, str]) -> str:
+    return metadata.get(_PREPARATION, "")
+
+
+def version_metadata(version: int, layout: Layout, input_names: InputNames, preparation: str = "") -> dict[str, str]:
+    """The metadata for the file of a version. `preparation`: JSON of `metisfl.tables.preparation`."""
     metadata = {"metisfl.version": str(version), "metisfl.layout": layout.digest}
     if tuple(widest_first(layout.tensors)) != layout.tensors:
         metadata[_ORDER] = json.dumps([tensor.name for tensor in layout.tensors])
     if input_names:
         metadata[_INPUT_NAMES] = input_names.to_json()
+    if preparation:
+        metadata[_PREPARATION] = preparation
     return metadata
 
 
@@ -62,7 +78,7 @@ def published_metadata(of_version: Mapping[str, str]) -> dict[str, str]:
     """The metadata for a file that has a version's tensors and the unsent ones. Its checksum is stored, so the result
     for a given version must never change."""
     # PyTorch programs write this format, and Transformers refuses files without it.
-    return {"format": "pt", **{key: value for key, value in of_version.items() if key == _INPUT_NAMES}}
+    return {"format": "pt", **{key: value for key, value in of_version.items() if key in (_INPUT_NAMES, _PREPARATION)}}
 
 
 def input_names_in(metadata: Mapping[str, str]) -> InputNames:

@@ -1,4 +1,4 @@
-"""The six calls of `metisfl.v1.Controller` for both sides: their names, kinds, and serialisers.
+"""The calls of `metisfl.v1.Controller` for both sides: their names, kinds, and serialisers.
 
 Generated gRPC stubs would copy every payload through protobuf. This table uses `metisfl.wire.frames` for the two model
 streams instead. A test compares it with the service's descriptor.
@@ -127,13 +127,14 @@ UPLOAD = Method(
     _plain,
     pb.UploadResponse.FromString,
 )
+SUMS = Method("Sums", True, True, _plain, pb.SumMessage.FromString, _plain, pb.SumTask.FromString)
 LEAVE = Method("Leave", False, False, _plain, pb.LeaveRequest.FromString, _plain, pb.LeaveResponse.FromString)
 
-METHODS: tuple[Method, ...] = (ENROLL, JOIN, TASKS, DOWNLOAD, UPLOAD, LEAVE)
+METHODS: tuple[Method, ...] = (ENROLL, JOIN, TASKS, DOWNLOAD, UPLOAD, SUMS, LEAVE)
 
 
 def generic_handler(behaviours: Mapping[str, Callable[..., Any]]) -> grpc.GenericRpcHandler:
-    """Handlers for all six calls, from the servicer's methods by name."""
+    """Handlers for all calls, from the servicer's methods by name."""
     return grpc.method_handlers_generic_handler(
         SERVICE, {method.name: method.handler(behaviours[method.name]) for method in METHODS}
     )

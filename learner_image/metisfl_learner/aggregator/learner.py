@@ -18,6 +18,7 @@ from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.aggregator.group import Group, GroupError, is_complete
 from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client
 from metisfl_learner.aggregator.requests import evaluation_request, training_request
+from metisfl_learner.aggregator.statistics import pass_statistics
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -48,6 +49,7 @@ class Aggregator(Learner):
         """The result of that round, if another request has replaced it in the group's controller."""
         _warn_of_site_terms(context)
 
+        pass_statistics(self._group)
         status = self._group.wait_until_ready()
         self.train_examples = sum(learner.train_examples for learner in status.learners)
         # With 0, learners that are still missing would never be asked to evaluate.

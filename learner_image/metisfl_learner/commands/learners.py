@@ -50,8 +50,8 @@ class LocalLearner:
             state_dir=None,
             logger=logs.logger("metisfl_learner", learner=self.name),
             evaluator=self.evaluator,
-            tables=TableAccess(self.table),
             fixed_seeds=True,
+            tables=TableAccess(self.table, evaluator=self.evaluator, alone=True),
         )
 
 

@@ -1,4 +1,4 @@
-"""The learner's client for the controller: six calls with time limits, on one connection.
+"""The learner's client for the controller: its calls with time limits, on one connection.
 
 Unary calls have a time limit each. The transfer of a model can take as long as necessary, but each of its messages has
 a time limit. Its stream stays open for the next transfer. The Tasks stream exists as long as the federation. HTTP/2
@@ -59,6 +59,35 @@ class TaskStream:
         self._call.cancel()
 
 
+class SumStream:
+    """An open Sums stream."""
+
+    def __init__(self, call: Any, ledger: Ledger) -> None:
+        self._call = call
+        self._ledger = ledger
+
+    async def send(self, message: pb.SumMessage) -> None:
+        """If the stream is broken, `receive` says why."""
+        await self._ledger.sum(message)
+        try:
+            async with asyncio.timeout(WRITE_SECONDS):
+                await self._call.write(message)
+        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            return
+        except TimeoutError:
+            raise StreamClosedError("the controller accepts no messages") from None
+
+    async def receive(self) -> pb.SumTask:
+        """Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
+        task = await self._call.read()
+        if not isinstance(task, pb.SumTask):
+            raise StreamClosedError("the controller closed the stream")
+        return task
+
+    def close(self) -> None:
+        self._call.cancel()
+
+
 class ControllerClient:
     """All calls of `metisfl.v1.Controller`. Errors are raised as grpc.aio.AioRpcError with the server's message."""
 
@@ -84,6 +113,7 @@ class ControllerClient:
         self._tasks = rpc.TASKS.stub(self._channel)
         self._download = rpc.DOWNLOAD.stub(self._channel)
         self._upload = rpc.UPLOAD.stub(self._channel)
+        self._sums = rpc.SUMS.stub(self._channel)
         self._leave = rpc.LEAVE.stub(self._channel)
 
     async def __aenter__(self) -> Self:
@@ -167,6 +197,9 @@ class ControllerClient:
 
     def tasks(self) -> TaskStream:
         return TaskStream(self._tasks(), self._ledger)
+
+    def sums(self) -> SumStream:
+        return SumStream(self._sums(), self._ledger)
 
     async def download(self, lease_id: str, into: transfers.Incoming) -> None:
         """Start or resume a download. Also raises TransferError."""

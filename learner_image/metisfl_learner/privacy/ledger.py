@@ -73,6 +73,16 @@ class Ledger:
             part = getattr(message, str(kind))
             await self.record(str(kind), **fields_of(part), bytes=part.ByteSize())
 
+    async def sum(self, message: pb.SumMessage) -> None:
+        """A step of a sum for statistics. Size and digest are those of the masked values."""
+        if message.values:
+            digest = hashlib.sha256(message.values).hexdigest()
+            await self.record("statistics", taskId=message.task_id, bytes=len(message.values), sha256=digest)
+        elif message.failure:
+            await self.record("failure", taskId=message.task_id, message=message.failure)
+        elif message.HasField("masking"):
+            await self.message(pb.LearnerMessage(masking=message.masking))
+
     async def upload(self, result: Result, content: Content) -> None:
         """Size and digest are those of the encoded and masked values, before compression."""
         if self._file is not None:

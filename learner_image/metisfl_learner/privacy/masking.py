@@ -12,6 +12,9 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+import numpy as np
+from numpy.typing import NDArray
+
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities
@@ -137,6 +140,15 @@ class Masks(Protection):
             session.trained_from = result.trained_from
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
         return replace(result, content=await asyncio.shield(session.content))
+
+    def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
+        session = self._session
+        if session is None or session.task_id != task_id:
+            raise SecureAggregationError(f"there are no keys to mask the values of task {task_id}")
+        masked = words.copy()
+        session.secrets.mask(masked, self._threads)
+        session.trained_from = (question,)
+        return masked
 
     def _mask(self, session: _Session, result: Result, encoder: UpdateEncoder) -> Content:
         assert session.roster is not None

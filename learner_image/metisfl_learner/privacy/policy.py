@@ -92,6 +92,11 @@ class SitePolicy:
         if self.rules is not None and not prepared.context.evaluator:
             self.rules.check_examples(prepared.description.train_examples)
 
+    def begin_statistics(self, rows: int | None) -> None:
+        """Raises PolicyError if statistics of so many rows must not be sent."""
+        if self.rules is not None:
+            self.rules.check_statistics(rows)
+
     def begin_initialising(self) -> None:
         """Raises PolicyError if the initial model must not be sent."""
         if self.rules is not None:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
+import numpy as np
+from numpy.typing import NDArray
+
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer, Layout
 from metisfl_learner.tasks.execution import Result
@@ -22,8 +25,13 @@ class Protection(ABC):
         """What to upload for a result that `encoder` has created, with the same bytes in every call for one task.
         Raises SecureAggregationError if the result must not be sent."""
 
+    @abstractmethod
+    def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
+        """What to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this task has
+        no reply any more. Called in a thread. Raises SecureAggregationError."""
+
     def begin(self, task_id: str) -> pb.LearnerMessage | None:
-        """A TRAIN task has arrived. Returns the message that starts its exchange."""
+        """A TRAIN task or a question for a sum has arrived. Returns the message that starts its exchange."""
         return None
 
     def respond(self, step: pb.Task) -> pb.LearnerMessage | None:
@@ -48,3 +56,6 @@ class Clear(Protection):
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         return result
+
+    def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
+        return words

@@ -69,6 +69,13 @@ class Rules:
         if not self.spec.send_initial_model:
             raise PolicyError("sendInitialModel", "another learner or spec.initialModel must provide the initial model")
 
+    def check_statistics(self, rows: int | None) -> None:
+        """`rows`: the learner's own training rows; None for an aggregator."""
+        if not self.spec.send_statistics:
+            raise PolicyError("sendStatistics", "set table.statistics to Disabled, or join when they are known")
+        if rows is not None and rows < self.spec.min_examples:
+            raise PolicyError("minExamples", f"statistics need at least {self.spec.min_examples} training examples")
+
     def drop_metrics(self, message: pb.Evaluation | pb.TrainingReport, warn: Warn) -> None:
         """Remove the metrics that must not be sent."""
         self._drop(message.metrics, message.examples, warn)

@@ -23,7 +23,7 @@ from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import check_entrypoint, site_policy
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
 from metisfl_learner.session.loop import Session
-from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.tables.access import KeptRows, TableAccess
 from metisfl_learner.tasks.execution import PreparedLearner, prepare
 from metisfl_learner.terms import Terms
 from metisfl_learner.timeline import Timeline
@@ -68,10 +68,11 @@ async def run_learner(settings: Settings, worker: Worker) -> None:
             message = shareable_text(error, share_text=settings.share_errors)
             await _report(client, join_request(settings, "unknown", list(Capability)), message)
             raise
+        kept: KeptRows = {}
         session = Session(
             client,
             join_request(settings, learner_class.framework, learner_class.supports),
-            lambda terms: _prepare(settings, learner_class, terms),
+            lambda terms: _prepare(settings, learner_class, terms, kept),
             worker,
             settings.connect_deadline_seconds,
             log,
@@ -119,7 +120,7 @@ def join_request(settings: Settings, framework: str, supports: Collection[Capabi
     )
 
 
-def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> PreparedLearner:
+def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms, kept: KeptRows) -> PreparedLearner:
     context = LearnerContext(
         learner_id=terms.learner_id,
         federation=terms.federation,
@@ -132,9 +133,9 @@ def _prepare(settings: Settings, learner_class: type[Learner], terms: Terms) -> 
         private_training=terms.differential_privacy is not None,
         fixed_seeds=settings.fixed_seeds,
         timeline=Timeline(terms.earlier_uids),
-        tables=TableAccess(terms.table),
         all_trainable=terms.all_trainable,
         plain_mean=terms.plain_mean,
+        tables=TableAccess(terms.table, terms.statistics, terms.evaluator, kept=kept),
     )
     return prepare(settings.entrypoint, learner_class, context, terms.transport, terms.federation_uid)
 

@@ -24,9 +24,11 @@ from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
+from metisfl_learner.session.sums import SumsSession
 from metisfl_learner.session.task_runner import TaskRunner
 from metisfl_learner.session.task_tracker import Stop
 from metisfl_learner.session.warnings import WarningSender
+from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.worker import Worker
@@ -125,7 +127,12 @@ class Session:
             try:
                 await self._client.certify()
                 if self.lease.id is None or self._runner is None:
-                    self._runner = await self._join(group)
+                    try:
+                        self._runner = await self._join(group)
+                    except StatisticsNeeded as needed:
+                        if reason := await self._await_statistics(needed.contribution):
+                            return reason
+                        continue
                 return await self._run_stream(self._runner, await self.lease.current())
             except _RenewedError:
                 self._log.info("the certificate was renewed: reconnecting")
@@ -170,6 +177,24 @@ class Session:
             evaluator=terms.evaluator,
             policy=self._policy,
         )
+
+    async def _await_statistics(self, contribution: Contribution) -> str:
+        """Contribute to the statistics until they are known. Returns the reason if the federation ends instead."""
+        terms = self._terms
+        assert terms is not None
+        if not terms.evaluator:
+            self._policy.begin_statistics(contribution.rows)
+        sums = SumsSession(
+            None if terms.evaluator else contribution,
+            self._policy.protection(terms, 1, self._log, lambda *_, **__: None),
+            self._worker,
+            self._log,
+            self._retries.contact,
+        )
+        end = await sums.run(self._client.sums(), (await self.lease.current()).id)
+        if end.stop:
+            await self._worker.run(lambda: contribution.federation_ended(end.stop, end.statistics))
+        return end.stop
 
     async def _request_lease(self) -> pb.JoinResponse:
         if self._client.identity is not None:

@@ -1,5 +1,26 @@
-"""Reads a site's table as `spec.table` declares it (docs/tables.md).
+"""Reads a site's table as `spec.table` declares it (docs/tables.md). `read_inputs` does the same for prediction.
 
 `files` and `delimited` find the cells below the headings, `numbers` and `categories` convert them, and `table` makes a
-model's inputs of them. These need the extra `tables`, so `access` imports them on first use.
+model's inputs of them. These need the extra `tables`, so they are imported on first use.
 """
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from metisfl.host.extras import TABLES, lacking
+
+if TYPE_CHECKING:
+    from metisfl_learner.tables.prediction import read_inputs
+
+__all__ = ["read_inputs"]
+
+
+def __getattr__(name: str) -> Any:
+    if name != "read_inputs":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    if problem := lacking("tables", *TABLES):
+        raise ImportError(f"read_inputs {problem}")
+    from metisfl_learner.tables import prediction
+
+    return prediction.read_inputs

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from collections.abc import Hashable
+from dataclasses import dataclass, field
+from os import PathLike, fspath
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from metisfl.host.extras import TABLES, lacking
+from metisfl.logs import ContextLogger
+from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
 from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.options import FileOptions
 
 if TYPE_CHECKING:
+    from metisfl.api.statistics import StatisticsDocument
+    from metisfl.spec.table import TableSpec
+    from metisfl_learner.tables.reading import Rows
+    from metisfl_learner.tables.site_rows import SiteRows
     from metisfl_learner.tables.table import Table
+
+KeptRows: TypeAlias = dict[Hashable, "Rows"]
 
 
 @dataclass(eq=False)
@@ -21,8 +31,23 @@ class TableAccess:
     declaration: str = ""
     """`spec.table` as JSON; empty if it is not set."""
 
-    def read(self, source: Any, held_out: float, options: FileOptions, log: Callable[[str], None], warn: Warn) -> Table:
-        """See `LearnerContext.table`."""
+    statistics: str = ""
+    """The federation's, as JSON; empty while they are not known."""
+
+    evaluator: bool = False
+    alone: bool = False
+    """There is no federation, as in `metisfl check`. The learner's own statistics are used instead."""
+
+    kept: KeptRows = field(default_factory=dict)
+    """The file that an earlier instance read before it had to wait for the statistics."""
+
+    input_names: InputNames = NO_NAMES
+    is_used: bool = False
+    _counted: str | None = None
+    """The name of the table that is in the statistics."""
+
+    def read(self, source: Any, held_out: float, options: FileOptions, log: ContextLogger, warn: Warn) -> Table:
+        """See `LearnerContext.table`. Also raises StatisticsNeeded."""
         if not self.declaration:
             raise ValueError("context.table() requires spec.table; `metisfl table schema FILE` drafts it")
         if not 0 <= held_out <= 1:
@@ -32,9 +57,39 @@ class TableAccess:
         from metisfl.spec.table import TableSpec
         from metisfl.tables.preparation import Preparation
         from metisfl_learner.tables.reading import read_rows
+        from metisfl_learner.tables.site_rows import SiteRows
         from metisfl_learner.tables.table import Split, Table
 
-        table = TableSpec.model_validate_json(self.declaration)
-        split = Split.of(read_rows(source, table.columns, options, log), table, held_out)
-        split.report_missing(table, log, warn)
-        return Table(split, Preparation.of(table))
+        self.is_used, spec = True, TableSpec.model_validate_json(self.declaration)
+        key = (self.declaration, fspath(source), options) if isinstance(source, str | PathLike) else None
+        rows = self.kept.pop(key, None) or read_rows(source, spec.columns, options, log.info)
+        site = SiteRows(spec, Split.of(rows, spec, held_out), log)
+        if spec.has_statistics and not self.statistics and not self.alone:
+            if not site.rows and not self.evaluator:
+                raise ValueError("the first table that a learner reads must have training rows, for the statistics")
+            self.kept.update({key: rows} if key else {})
+            raise StatisticsNeeded(site)
+        site.split.report_missing(spec, log.info, warn)
+        table = Table(site.split, Preparation.of(spec, self._statistics(spec, site, warn)))
+        self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
+        return table
+
+    def _statistics(self, spec: TableSpec, site: SiteRows, warn: Warn) -> StatisticsDocument | None:
+        from metisfl.api.statistics import StatisticsDocument
+        from metisfl.tables.statistics import statistics_of_rows
+
+        if not spec.has_statistics:
+            return None
+        rows = site.split.rows
+        if self.alone and not self.statistics:
+            own = spec.model_copy(update={"min_count": 1})
+            counted = site.split.train if site.rows else site.split.test
+            self.statistics = statistics_of_rows(own, rows.columns, counted).to_json()
+        self._counted = self._counted or rows.name
+        if site.rows and rows.name != self._counted and not self.evaluator:
+            message = "only the first table of a learner is in the statistics; join the tables in one DataFrame"
+            warn("TableNotCounted", message, private=rows.name)
+        statistics = StatisticsDocument.model_validate_json(self.statistics)
+        if not self.alone:
+            site.compare(statistics)
+        return statistics

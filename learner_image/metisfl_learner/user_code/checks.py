@@ -19,6 +19,7 @@ from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.learner import Evaluation, Learner, TrainingResult, TrainingTask, Weights
+from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.user_code import frozen
 
 _METRIC_NAME = re.compile(METRIC_NAME)
@@ -90,8 +91,13 @@ def _unsent(learner: Learner, layout: Layout) -> UnsentTensors:
 
 
 def _input_names(learner: Learner) -> InputNames:
+    tables = learner.context.tables if hasattr(learner, "context") else TableAccess()
+    if tables.declaration and not tables.is_used:
+        raise LearnerError(
+            f"spec.table is set, and {type(learner).__name__}'s constructor does not call context.table()"
+        )
     try:
-        return InputNames.of(learner.input_names)
+        return InputNames.of(learner.input_names).extended_by(tables.input_names)
     except LayoutError as error:
         raise LearnerError(f"{type(learner).__name__}: {error}") from error
 

@@ -8,6 +8,7 @@ from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, LearnerContext
+from metisfl_learner.tables.contribution import StatisticsNeeded
 
 _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "learner", "learner")
 
@@ -28,8 +29,10 @@ def load_class(entrypoint: str) -> type[Learner]:
 
 
 def construct(entrypoint: str, learner_class: type[Learner], context: LearnerContext) -> Learner:
-    """Create an instance. Raises EntrypointError if the constructor raises an exception."""
+    """Create an instance. Raises EntrypointError if the constructor raises an exception, and StatisticsNeeded."""
     try:
         return learner_class(context)
+    except StatisticsNeeded:
+        raise
     except BaseException as error:
         raise EntrypointError(f"entrypoint {entrypoint}: the constructor raised {explain(error)}") from error

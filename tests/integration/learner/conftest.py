@@ -112,6 +112,7 @@ class FakeController:
                         "Tasks": self._tasks,
                         "Download": self._download,
                         "Upload": self._upload,
+                        "Sums": None,
                         "Leave": unary(self._leave),
                     }
                 ),

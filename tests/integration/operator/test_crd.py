@@ -387,6 +387,7 @@ INVALID_BY_RULE = {
     "differential privacy with a baseline": private(evaluation={"localBaseline": True}),
     "a table with a category without values": table({"name": "stage", "type": "Category"}),
     "a table with a number with values": table({"name": "stage", "values": ["I"]}),
+    "a table scaled without statistics": table(statistics="Disabled"),
     "a table without its target": table(target="relapse"),
     "a table scaled by missing bounds": table({"name": "weight", "min": "0"}, scaling="Range"),
     "masks per group, two in all": masked_per_group(1, {"replicas": 2}, {"replicas": 2}),

@@ -29,6 +29,7 @@ OTHER = {
     "control": True,
     "evaluator": True,
     "table": "{}",
+    "statistics": "{}",
     "secure_aggregation": pb.SecureAggregation(),
     "differential_privacy": pb.DifferentialPrivacy(epsilon=3, delta=1e-5, clip_norm=1),
 }

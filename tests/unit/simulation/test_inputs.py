@@ -163,6 +163,13 @@ def test_what_cannot_be_simulated_is_refused(population: dict[str, Any], spec: d
         scenario(population, **spec)
 
 
+def test_a_table_is_only_simulated_without_statistics() -> None:
+    table = {"columns": [{"name": "age"}], "scaling": "None"}
+    (refusal,) = support.refusals(federation(table=table).spec)
+    assert refusal.startswith("spec.table.statistics cannot be simulated")
+    assert support.refusals(federation(table=table | {"statistics": "Disabled"}).spec) == []
+
+
 def test_a_field_without_a_decision_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = federation(training={"proximalMu": "1"}, controller={"image": "mine"}, suspend=True).spec
     assert support.refusals(spec) == []

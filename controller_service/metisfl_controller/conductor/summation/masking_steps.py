@@ -32,9 +32,9 @@ class StepEncoder:
             case masks.SendRoster():
                 step = pb.MaskingStep(roster=self._roster_message(command))
             case masks.PassShares(_, shares):
-                step = pb.MaskingStep(shares=_shares(shares))
+                step = pb.MaskingStep(shares=shares_message(shares))
             case masks.AskForShares(_, contributors, confirmations):
-                signed = _shares(confirmations).shares
+                signed = shares_message(confirmations).shares
                 named = pb.Contributors(positions=sorted(contributors), confirmations=signed)
                 step = pb.MaskingStep(contributors=named)
             case _:
@@ -65,20 +65,20 @@ def event_of(learner: str, reply: pb.MaskingReply) -> m.SummationEvent:
         case "keys":
             return masks.KeysAnnounced(task, from_message(reply.keys))
         case "shares":
-            return masks.SecretsShared(task, _contents(reply.shares))
+            return masks.SecretsShared(task, share_contents(reply.shares))
         case "opened":
-            return masks.SharesOpened(task, _contents(reply.opened))
+            return masks.SharesOpened(task, share_contents(reply.opened))
         case "confirmed":
             return masks.ContributorsConfirmed(task, reply.confirmed)
         case _:
             raise ValueError("the reply is empty")
 
 
-def _shares(contents: Mapping[int, bytes]) -> pb.Shares:
+def shares_message(contents: Mapping[int, bytes]) -> pb.Shares:
     return pb.Shares(shares=[pb.Share(position=at, content=content) for at, content in contents.items()])
 
 
-def _contents(shares: pb.Shares) -> dict[int, bytes]:
+def share_contents(shares: pb.Shares) -> dict[int, bytes]:
     if len(shares.shares) > MAX_LEARNERS or any(len(share.content) > MAX_SHARE_BYTES for share in shares.shares):
         raise ValueError(f"at most {MAX_LEARNERS} shares of {MAX_SHARE_BYTES} bytes are taken")
     return {share.position: share.content for share in shares.shares}

@@ -22,6 +22,7 @@ from metisfl.api import (
     RoundDocument,
     WarningDocument,
 )
+from metisfl.api.statistics import StatisticsDocument
 from metisfl.spec import Federation, SpecError, parse_federation
 
 _REPORTED_PACKAGES = ("numpy", "numba", "grpcio", "torch", "scikit-learn")
@@ -49,6 +50,7 @@ class RunRecord(BaseModel):
     evaluations: Sequence[EvaluationDocument] = []
     """Each learner's own metrics of the newest version that learners have evaluated."""
 
+    statistics: StatisticsDocument | None = None
     restarts: dict[str, int]
     seconds: float
     created_at: datetime

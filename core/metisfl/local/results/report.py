@@ -30,6 +30,7 @@ def render(record: RunRecord) -> str:
             rounds=summaries(record.rounds),
             models=list(record.models),
             evaluations=list(record.evaluations),
+            statistics=record.statistics,
             activities=list(record.activities),
             run=RunDocument(
                 ending=record.ending,

@@ -7,6 +7,7 @@ import { MetricsSection } from "./metrics.js";
 import { ModelsSection } from "./models.js";
 import { RoundsSection } from "./rounds.js";
 import { SitesSection } from "./sites.js";
+import { StatisticsSection } from "./statistics.js";
 import { showSummary } from "./summary.js";
 import { TimelineSection } from "./timeline.js";
 import { WarningsSection } from "./warnings.js";
@@ -28,7 +29,8 @@ class SettingsSection {
  * changes once a second. There is always a federation.
  */
 const SECTIONS = [
-  WarningsSection, MetricsSection, ConfusionSection, SitesSection, TimelineSection, LearnersSection, ModelsSection,
+  WarningsSection, MetricsSection, ConfusionSection, SitesSection, StatisticsSection,
+  TimelineSection, LearnersSection, ModelsSection,
   RoundsSection, SettingsSection,
 ];
 

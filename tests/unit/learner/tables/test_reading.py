@@ -36,7 +36,7 @@ CELLS = [["Größe", "ward", "relapse"], [1.5, 1, "no"], [1234.25, "NA", "yes"],
 
 
 def context_of(columns: Any = COLUMNS, parameters: dict[str, str] | None = None, **fields: Any) -> LearnerContext:
-    declared = TableSpec.model_validate({"columns": columns, "scaling": "None", **fields})
+    declared = TableSpec.model_validate({"columns": columns, "scaling": "None", "statistics": "Disabled", **fields})
     tables = TableAccess(declared.model_dump_json(by_alias=True))
     return LearnerContext("a-0", "f", parameters or {}, PartitionPlace(0, 1), None, logs.logger("test"), tables=tables)
 

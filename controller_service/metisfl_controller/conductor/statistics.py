@@ -1,0 +1,194 @@
+"""Collects the statistics of `spec.table` before version 0. Learners only become ready once they have them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Set
+
+from metisfl.api.reasons import RunReason
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.api.warnings import WarningReason
+from metisfl.display.formatting import plural
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.table import StatisticsMode, TableSpec
+from metisfl.tables.preparation import Preparation
+from metisfl.tables.questions import Histograms, Moments, Question
+from metisfl.tables.statistics import statistics_of
+from metisfl.wire.sums import SumError, Summands
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.sums.rounds import SumRounds
+from metisfl_controller.conductor.task_messages import stop_message
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.state.statistics import StoredSum
+
+_SHOWN_NAMES = 10
+
+
+class Statistics:
+    """The table of one federation. In a group, the aggregator asks for the sums and brings the parent's statistics."""
+
+    def __init__(
+        self,
+        table: TableSpec,
+        plan: Callable[[], Plan],
+        connections: Connections,
+        background: Background,
+        log: ContextLogger,
+    ) -> None:
+        self.table = table
+        self.document: StatisticsDocument | None = None
+        self.rounds = SumRounds(plan, self._joined, self._save, log)
+        self._json = ""
+        self._declaration = table.model_dump_json(include={"columns", "target", "min_count"}, exclude_none=True)
+        self._plan = plan
+        self._connections = connections
+        self._committed = connections.committed
+        self._stored = connections.committed.store.statistics
+        self._background = background
+        self._log = log
+        self._summing = asyncio.Lock()
+        self._requested: dict[str, asyncio.Task[Summands | None]] = {}
+
+    @property
+    def pending(self) -> bool:
+        return self.table.has_statistics and self.document is None
+
+    @property
+    def for_join(self) -> str:
+        """JoinResponse.statistics. Without training, learners get them with the end of the federation instead."""
+        return "" if self.table.statistics is StatisticsMode.ONLY else self._json
+
+    @property
+    def progress(self) -> str:
+        present, needed = len(self.rounds.present), self._plan().min_learners
+        return f"collecting statistics: {present} of at least {needed} learners have read their tables"
+
+    def last_task(self) -> pb.SumTask | None:
+        """What ends a learner's Sums call; None while it has to wait."""
+        if (outcome := self._committed.outcome) is not None:
+            return pb.SumTask(end=pb.SumsEnd(statistics=self._json, stop=stop_message(outcome).reason))
+        return pb.SumTask(end=pb.SumsEnd()) if self.for_join or not self.table.has_statistics else None
+
+    async def start(self) -> None:
+        """Load those of an earlier controller, or begin to collect them. Raises StateError."""
+        stored = await self._committed.in_store(lambda: self._stored.statistics(self._declaration))
+        self.rounds.sums = await self._committed.in_store(lambda: self._stored.sums(self._declaration))
+        self._use(StatisticsDocument.model_validate_json(stored) if stored and self.table.has_statistics else None)
+        if not self.pending:
+            self._conclude()
+        elif not self._plan().on_request and self._committed.outcome is None:
+            self._background.start_cancellable(self._collect())
+
+    async def requested_total(self, question: Question, seconds: float) -> Summands | None:
+        """A group's sum for its aggregator; None if it is not known within this time. If it fails, the group ends."""
+
+        async def total() -> Summands | None:
+            try:
+                return await self._total(question)
+            except SumError as error:
+                self._fail(error)
+                return None
+
+        if (key := question.model_dump_json()) not in self._requested:
+            self._requested[key] = self._background.start_cancellable(total())
+        done, _ = await asyncio.wait({self._requested[key]}, timeout=seconds)
+        return next((task.result() for task in done if not task.cancelled()), None)
+
+    async def _collect(self) -> None:
+        try:
+            totals = Moments().totals(self.table, await self._total(Moments()))
+            histograms = Histograms.after(totals)
+            cells = histograms.totals(await self._total(histograms)) if histograms.grids else {}
+        except SumError as error:
+            self._fail(error)
+        else:
+            await self.commit(statistics_of(self.table, totals, histograms, cells))
+
+    async def _total(self, question: Question) -> Summands:
+        text = question.model_dump_json()
+        async with self._summing:
+            total = await self.rounds.total(text, question.shape(self.table))
+        contributors = self.rounds.sums[text].contributors
+        self._log.info("sum of %s from %s", question.kind, plural(len(contributors), "learner"))
+        self._warn_of_absent(
+            "statistics" if isinstance(question, Moments) else "histograms and quantiles", contributors
+        )
+        await self._committed.save_warnings()
+        return total
+
+    def _warn_of_absent(self, what: str, contributors: Set[str]) -> None:
+        registry, warnings = self._connections.registry, self._committed.warnings
+        awaited = (f"{group}-{ordinal}" for group, count in registry.awaited.items() for ordinal in range(count))
+        # In an external group, any learner can be the awaited one.
+        known = {*self._joined(), *(awaited if len(contributors) < self._plan().expected_learners else ())}
+        known |= next(iter(self.rounds.sums.values())).contributors
+        absent = [
+            each for each in by_number(known - contributors) if each.rpartition("-")[0] not in registry.evaluators
+        ]
+        if absent and warnings.get(WarningReason.STATISTICS_INCOMPLETE, "") is None:
+            warnings.add(
+                WarningReason.STATISTICS_INCOMPLETE,
+                f"the {what} do not include {plural(len(absent), 'learner')}, late or lost: "
+                f"{', '.join(absent[:_SHOWN_NAMES])}; set selection.minLearners to wait for all",
+            )
+
+    def _fail(self, error: Exception) -> None:
+        self._connections.handle(m.Concluded(False, RunReason.STATISTICS_FAILED, f"no statistics: {error}"))
+
+    async def commit(self, document: StatisticsDocument) -> None:
+        """Raises StateError."""
+        if document == self.document:
+            return
+        if self.table.statistics is not StatisticsMode.ONLY:
+            try:
+                Preparation.of(self.table, document)
+            except ValueError as error:
+                self._fail(error)
+                return
+        while self._requested:
+            self._requested.popitem()[1].cancel()
+        self._warn_of_left_out(document)
+        await self._committed.save_warnings()
+        await self._committed.in_store(lambda: self._stored.commit(self._declaration, document.to_json()))
+        replaces = self.document is not None
+        self._use(document)
+        self.rounds.sums = {}
+        self._log.info("statistics are known", extra={"learners": document.learners, "rows": document.rows})
+        if replaces:
+            self._connections.renew_all("the statistics have changed")
+        self._conclude()
+
+    def _use(self, document: StatisticsDocument | None) -> None:
+        self.document, self._json = document, "" if document is None else document.to_json()
+        if not self.pending and self.table.statistics is not StatisticsMode.ONLY:
+            self._committed.store.preparation = Preparation.of(self.table, document).to_json()
+
+    def _conclude(self) -> None:
+        if self.table.statistics is StatisticsMode.ONLY:
+            assert self.document is not None
+            message = (
+                f"statistics of {plural(self.document.rows, 'row')} of {plural(self.document.learners, 'learner')}"
+            )
+            self._connections.handle(m.Concluded(True, RunReason.STATISTICS_COLLECTED, message))
+        elif (task := self.last_task()) is not None:
+            for stream in self.rounds.streams.open.values():
+                stream.outbox.put_nowait(task)
+
+    def _warn_of_left_out(self, document: StatisticsDocument) -> None:
+        names = [f"'{column.name}'" for column in document.columns if column.learners < document.learners]
+        if names and not self._plan().on_request:
+            self._committed.warnings.add(
+                WarningReason.VALUES_WITHHELD,
+                f"some learners have fewer than table.minCount ({document.min_count}) values in a column, and are not "
+                f"in its statistics: {', '.join(names[:_SHOWN_NAMES])}",
+            )
+
+    def _joined(self) -> set[str]:
+        return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}
+
+    async def _save(self, question: str, stored: StoredSum) -> None:
+        await self._committed.in_store(lambda: self._stored.write_sum(self._declaration, question, stored))

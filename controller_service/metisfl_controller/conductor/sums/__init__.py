@@ -1,0 +1,5 @@
+"""Rounds that add integers exactly (`metisfl.wire.sums`), with or without masks.
+
+They take place before learners have a model, so they have their own call, Sums, and the state machine is not involved.
+`streams` has the connected learners, `attempt` the steps of one attempt, and `rounds` decides who takes part.
+"""

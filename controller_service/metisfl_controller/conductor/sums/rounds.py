@@ -1,0 +1,115 @@
+"""Decides who takes part in a sum and when it is repeated, and keeps its total across restarts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Set
+from contextlib import suppress
+from dataclasses import dataclass, field
+from time import monotonic
+
+from metisfl.logs import ContextLogger
+from metisfl.wire.sums import Shape, SumError, Summands
+from metisfl_controller.conductor.sums.attempt import ClearAttempt, MaskedAttempt
+from metisfl_controller.conductor.sums.streams import SumStreams
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.state.statistics import StoredSum
+
+MAX_ATTEMPTS = 6
+PATIENT_ATTEMPTS = 2
+"""These are abandoned if a learner's connection is lost, so that it can return. Nothing was opened by then."""
+
+_POLL_SECONDS = 0.25
+
+
+@dataclass(eq=False)
+class SumRounds:
+    """The sums of one federation, one at a time. Later sums are among the contributors of the first one."""
+
+    plan: Callable[[], Plan]
+    joined: Callable[[], Set[str]]
+    """The learners that train and have a lease. Without a stream, they are still reading their data."""
+
+    save: Callable[[str, StoredSum], Awaitable[None]]
+    log: ContextLogger
+    sums: dict[str, StoredSum] = field(default_factory=dict)
+    """By question, oldest first."""
+
+    streams: SumStreams = field(default_factory=SumStreams)
+
+    @property
+    def present(self) -> Set[str]:
+        return self.joined() & self.streams.open.keys()
+
+    async def total(self, question: str, shape: Shape) -> Summands:
+        """The sum of the learners' answers. Raises SumError if there is none, and StateError."""
+        if (stored := self.sums.get(question)) is not None and stored.total is not None:
+            return Summands.from_bytes(stored.total, shape)
+        for number in range(1, MAX_ATTEMPTS + 1):
+            attempt = self._attempt(await self._gather(question), question, shape)
+            try:
+                return await self._complete(attempt, question, patient=number <= PATIENT_ATTEMPTS)
+            except ValueError as error:
+                problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems)[:5])
+                why = "; ".join([str(error), *problems])
+                self.log.warning("attempt %d at a sum has failed: %s", number, why)
+        raise SumError(f"no sum in {MAX_ATTEMPTS} attempts: {why}")
+
+    def _attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
+        plan = self.plan()
+        if plan.min_contributors is None:
+            return ClearAttempt(self.streams, learners, question, shape, plan.round_deadline)
+        return MaskedAttempt(self.streams, learners, question, shape, plan.round_deadline, plan.min_contributors)
+
+    async def _complete(self, attempt: ClearAttempt, question: str, *, patient: bool) -> Summands:
+        contributors = frozenset(await attempt.collect())
+        needed = self._needed(question)
+        if len(contributors) < needed:
+            raise SumError(f"{len(contributors)} learners have contributed, and {needed} are needed")
+        if patient and attempt.lost_a_connection:
+            raise SumError("a learner was lost")
+        if isinstance(attempt, MaskedAttempt):
+            await self._keep(question, StoredSum(contributors))
+        total = await attempt.open()
+        await self._keep(question, StoredSum(contributors, total.words().tobytes()))
+        return total
+
+    async def _keep(self, question: str, stored: StoredSum) -> None:
+        await self.save(question, stored)
+        self.sums[question] = stored
+
+    def _eligible(self, question: str) -> Set[str] | None:
+        """None if any learner may take part."""
+        earlier = self.sums.get(question) or next(iter(self.sums.values()), None)
+        return None if earlier is None else earlier.contributors
+
+    def _needed(self, question: str) -> int:
+        if question in self.sums:
+            return len(self.sums[question].contributors)
+        eligible, needed = self._eligible(question), self.plan().min_learners
+        return needed if eligible is None else min(needed, len(eligible))
+
+    async def _gather(self, question: str) -> Set[str]:
+        """Wait for enough learners, and then some time for the others: a round's deadline for those that are still
+        reading their data. Raises SumError if contributors that nobody can replace do not return."""
+        eligible, began = self._eligible(question), monotonic()
+        enough_at: float | None = None
+        while True:
+            plan, now, joined, present = self.plan(), monotonic(), self.joined(), self.present
+            if eligible is not None:
+                joined, present = joined & eligible, present & eligible
+            if len(present) >= self._needed(question):
+                enough_at = now if enough_at is None else enough_at
+                expected = plan.expected_learners if eligible is None else len(eligible)
+                patience = plan.gather_grace if len(present) < expected else 0.0
+                if now - enough_at >= (max(patience, plan.round_deadline) if joined - present else patience):
+                    return present
+            elif eligible is not None and now - began > MAX_ATTEMPTS * plan.round_deadline:
+                missing = ", ".join(by_number(eligible - present))
+                raise SumError(f"learners that contributed to an earlier sum have not returned: {missing}")
+            else:
+                enough_at = None
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_POLL_SECONDS):
+                    await self.streams.changed()

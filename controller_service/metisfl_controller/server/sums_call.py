@@ -1,0 +1,66 @@
+"""The gRPC call Sums, on which learners contribute to statistics until these are known."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.sums.streams import SumStream, SumStreams
+from metisfl_controller.security.gate import Gate
+from metisfl_controller.server.calls import Context, abort, first_message, holder
+
+WAIT_SECONDS = 1.0
+"""Interval of the messages to a learner that waits. Its lease and its certificate are checked as often."""
+
+
+class SumsCall:
+    def __init__(self, conductor: Conductor, gate: Gate) -> None:
+        self._conductor = conductor
+        self._gate = gate
+
+    async def serve(self, messages: AsyncIterator[pb.SumMessage], context: Context) -> None:
+        lease = (await first_message(messages, context)).lease_id
+        learner = await holder(self._conductor, self._gate, lease, context)
+        if (statistics := self._conductor.statistics) is None:
+            await abort(context, grpc.StatusCode.FAILED_PRECONDITION, "this federation has no spec.table")
+        streams = statistics.rounds.streams
+        stream = streams.add(learner.id)
+        reader = asyncio.ensure_future(_read(streams, stream, messages))
+        try:
+            task = statistics.last_task() or pb.SumTask(wait=statistics.progress)
+            while not task.HasField("end"):
+                await context.write(task)
+                queued = await _next_task(stream)
+                await holder(self._conductor, self._gate, lease, context)
+                if not streams.is_open(stream):
+                    return
+                task = statistics.last_task() or queued or pb.SumTask(wait=statistics.progress)
+            await context.write(task)
+        finally:
+            reader.cancel()
+            streams.remove(stream)
+            if statistics.last_task() is None:
+                self._conductor.connections.drop(learner, lease)
+
+
+async def _next_task(stream: SumStream) -> pb.SumTask | None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(WAIT_SECONDS):
+            return await stream.outbox.get()
+    return None
+
+
+async def _read(streams: SumStreams, stream: SumStream, messages: AsyncIterator[pb.SumMessage]) -> None:
+    with suppress(DecodeError):
+        async for message in messages:
+            if message.failure:
+                message.failure = message.failure[:MAX_ERROR_CHARACTERS]
+            streams.receive(stream, message)
+    streams.remove(stream)

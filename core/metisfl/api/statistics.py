@@ -1,0 +1,50 @@
+"""The document of `/v1/statistics`: what the learners' training rows look like together (docs/tables.md)."""
+
+from __future__ import annotations
+
+from pydantic import Field
+
+from metisfl.api.documents import _Document
+
+
+class Bin(_Document):
+    """A bar of a histogram. The outer ones are open, because a minimum or maximum is one person's value."""
+
+    lower: float | None = Field(default=None, description="Included")
+    upper: float | None = Field(default=None, description="Not included")
+    count: int
+    includes_missing: bool = Field(default=False, description="The count includes the few missing values")
+
+
+class CategoryCount(_Document):
+    """The count of one value, or of several rare ones together."""
+
+    values: list[str]
+    count: int
+    includes_missing: bool = Field(default=False, description="The count includes missing values")
+
+
+class ColumnStatistics(_Document):
+    """Fields are left out if they would reveal a count below `minCount`."""
+
+    name: str
+    learners: int = Field(description="Those with at least minCount values in this column. Others are not counted")
+    count: int | None = Field(default=None, description="Values that are not missing")
+    missing: int | None = None
+    mean: float | None = None
+    deviation: float | None = Field(default=None, description="Standard deviation, with the count as divisor")
+    quantiles: dict[str, float] = Field(default={}, description="By percent; estimated from a fine histogram")
+    histogram: list[Bin] = []
+    categories: list[CategoryCount] = []
+
+
+class StatisticsDocument(_Document):
+    """Statistics of the columns of `spec.table`, over the training rows of all contributing learners."""
+
+    learners: int = Field(description="Including those behind aggregators")
+    rows: int
+    min_count: int
+    columns: list[ColumnStatistics]
+
+    def to_json(self) -> str:
+        return self.model_dump_json(by_alias=True, exclude_defaults=True)

@@ -1,0 +1,73 @@
+"""A table's statistics for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
+from metisfl.display.formatting import plural
+
+_BARS = " ▁▂▃▄▅▆▇█"
+_WIDTH = 20
+_PERCENTS = ("5", "25", "50", "75", "95")
+
+
+def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
+    yield (
+        f"{plural(document.rows, 'training row')} of {plural(document.learners, 'learner')}; "
+        f"counts below {document.min_count} are merged with others"
+    )
+    if numbers := [column for column in document.columns if column.mean is not None]:
+        heading = ["column", "missing", "mean", "deviation", *(f"{percent} %" for percent in _PERCENTS), "histogram"]
+        yield from ("", *_aligned([heading, *(_number_row(column, document) for column in numbers)]))
+    for column in document.columns:
+        if column.categories:
+            largest = max(each.count for each in column.categories)
+            rows = [[f"  {_label(each)}", str(each.count), _bar(each.count / largest)] for each in column.categories]
+            yield from ("", f"{_printable(column.name)} (missing: {_missing(column, document)})", *_aligned(rows))
+    for column in document.columns:
+        if column.learners < document.learners:
+            yield f"{_printable(column.name)}: only {column.learners} of the learners have enough values to be counted"
+
+
+def _number_row(column: ColumnStatistics, document: StatisticsDocument) -> list[str]:
+    values = [column.mean, column.deviation, *map(column.quantiles.get, _PERCENTS)]
+    shown = [
+        "-" if value is None else f"{value:.0f}" if 1e4 <= abs(value) < 1e12 else f"{value:.4g}" for value in values
+    ]
+    return [_printable(column.name), _missing(column, document), *shown, _sparkline(column.histogram)]
+
+
+def _missing(column: ColumnStatistics, document: StatisticsDocument) -> str:
+    return f"<{document.min_count}" if column.missing is None else str(column.missing)
+
+
+def _sparkline(bins: Sequence[Bin]) -> str:
+    """The density between the inner edges."""
+    edges = np.array([each.upper for each in bins[:-1]], np.float64)
+    if len(edges) < 2:
+        return ""
+    below = np.cumsum([each.count for each in bins[:-1]])
+    heights = np.diff(np.interp(np.linspace(edges[0], edges[-1], _WIDTH + 1), edges, below))
+    return "".join(_BARS[int(np.ceil(8 * height / (heights.max() or 1) - 1e-9))] for height in heights)
+
+
+def _bar(fraction: float) -> str:
+    return _BARS[-1] * int(np.ceil(_WIDTH * fraction))
+
+
+def _label(category: CategoryCount) -> str:
+    return _printable(" or ".join([*category.values, *["missing"] * category.includes_missing]))
+
+
+def _printable(text: str) -> str:
+    return "".join(character if character.isprintable() else "?" for character in text)
+
+
+def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """The first and the last column are aligned to the left."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for first, *middle, last in rows:
+        yield "  ".join([first.ljust(widths[0]), *map(str.rjust, middle, widths[1:]), last]).rstrip()

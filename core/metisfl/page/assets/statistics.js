@@ -1,0 +1,70 @@
+// The statistics of spec.table: a card for each column.
+
+import { element, find, setText, show, svgElement } from "./elements.js";
+import { number, plural } from "./format.js";
+
+const HISTOGRAM_HEIGHT = 90;
+
+export class StatisticsSection {
+  static fields = ["statistics"];
+
+  update({ statistics }) {
+    show(find("#statistics"), Boolean(statistics));
+    if (!statistics) return;
+    const { rows, learners, minCount, columns } = statistics;
+    setText(find("#statistics > p"),
+      `${plural(rows, "training row")} of ${plural(learners, "learner")}. Counts below ${minCount} are merged with others.`);
+    find("#statistics .cards").replaceChildren(...columns.map((column) => columnCard(column, statistics)));
+  }
+}
+
+function columnCard(column, statistics) {
+  const { name, histogram = [], categories = [] } = column;
+  const drawing = categories.length ? categoryBars(categories) : histogram.length > 2 ? histogramBars(name, histogram) : undefined;
+  return element("figure", { class: "card series-1" },
+    element("h3", {}, name), drawing, element("figcaption", {}, describeColumn(column, statistics)));
+}
+
+function describeColumn({ learners, missing, mean, deviation, quantiles = {} }, { minCount, learners: all }) {
+  if (!learners) return `No learner has ${minCount} values.`;
+  return [
+    mean !== undefined && `mean ${number(mean)} ± ${number(deviation, 3)}`,
+    quantiles[50] !== undefined && `median ${number(quantiles[50], 3)}`,
+    quantiles[25] !== undefined && quantiles[75] !== undefined && `quartiles ${number(quantiles[25], 3)} and ${number(quantiles[75], 3)}`,
+    missing === undefined ? `fewer than ${minCount} missing` : `${missing || "none"} missing`,
+    learners < all && `only ${learners} of the learners`,
+  ].filter(Boolean).join(" · ");
+}
+
+/** The area of a bar is its count. The open bars at the ends are drawn with the mean width of the others. */
+function histogramBars(name, bins) {
+  const first = bins[0].upper, last = bins.at(-1).lower, usual = (last - first) / (bins.length - 2);
+  const percent = (value) => (100 * (value - first + usual)) / (last - first + 2 * usual);
+  const bars = bins.map((bin) => ({ ...bin, from: bin.lower ?? first - usual, to: bin.upper ?? last + usual }));
+  const density = ({ count, from, to }) => count / (to - from), highest = Math.max(...bars.map(density));
+  const label = (value, anchor) =>
+    svgElement("text", { x: `${percent(value)}%`, y: HISTOGRAM_HEIGHT + 16, "text-anchor": anchor }, number(value, 3));
+  return svgElement("svg", { height: HISTOGRAM_HEIGHT + 20, role: "img", "aria-label": `Histogram of ${name}` },
+    ...bars.map((bar) => {
+      const height = (HISTOGRAM_HEIGHT * density(bar)) / highest;
+      return svgElement("rect", {
+        class: bar.lower === undefined || bar.upper === undefined ? "bar open" : "bar",
+        x: `${percent(bar.from)}%`, width: `${percent(bar.to) - percent(bar.from)}%`, y: HISTOGRAM_HEIGHT - height, height,
+      }, svgElement("title", {}, describeBin(bar)));
+    }),
+    label(first, "middle"), label(last, "middle"));
+}
+
+function describeBin({ lower, upper, count, includesMissing }) {
+  const range = lower === undefined ? `below ${number(upper)}` : upper === undefined ? `${number(lower)} or more` : `${number(lower)} to ${number(upper)}`;
+  return `${range}${includesMissing ? ", or missing" : ""}: ${count}`;
+}
+
+function categoryBars(categories) {
+  const max = Math.max(...categories.map(({ count }) => count));
+  return element("div", { class: "categories" }, ...categories.flatMap(({ values, count, includesMissing }) => [
+    element("span", {}, [...values, ...(includesMissing ? ["missing"] : [])].join(" or ")),
+    element("progress", { max, value: count, "aria-hidden": "true" }),
+    element("span", { class: "number" }, String(count)),
+  ]));
+}

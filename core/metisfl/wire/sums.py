@@ -1,0 +1,84 @@
+"""Exact sums of integers over learners, and how they are sent: as one vector of 32-bit words, which masks can hide.
+
+A count takes one word. A wide number takes PIECES words of 20 bits, the last one signed, so the pieces of 1,000
+learners add up without a carry. All sums stay below 2³⁰ in magnitude, so a mask that is left over is noticed.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+PIECE_BITS = 20
+PIECES = 20
+MAX_WIDE = 1 << (PIECE_BITS * PIECES - 1)
+MAX_COUNT = 1 << 30
+
+
+class SumError(ValueError):
+    """Values are too large for a sum, or are not what the sum's shape allows."""
+
+
+@dataclass(frozen=True)
+class Shape:
+    """The number of values of each kind in a sum."""
+
+    wide: int
+    counts: int
+
+    @property
+    def words(self) -> int:
+        return self.wide * PIECES + self.counts
+
+
+@dataclass(frozen=True)
+class Summands:
+    """A learner's part of a sum, or the total."""
+
+    wide: tuple[int, ...]
+    """Of magnitude below MAX_WIDE."""
+
+    counts: NDArray[np.int64]
+    """One-dimensional, from 0 to below MAX_COUNT."""
+
+    def words(self) -> NDArray[np.uint32]:
+        """Raises SumError if a value is out of range."""
+        if any(abs(number) >= MAX_WIDE for number in self.wide) or not _are_counts(self.counts):
+            raise SumError("a value is too large for an exact sum")
+        low = (1 << PIECE_BITS) - 1
+        pieces = [
+            (number >> PIECE_BITS * index) & (low if index < PIECES - 1 else -1)
+            for number in self.wide
+            for index in range(PIECES)
+        ]
+        return np.concatenate([np.array(pieces, np.int64), self.counts]).astype("<i4").view("<u4")
+
+    @classmethod
+    def of(cls, total: NDArray[np.int64], shape: Shape, contributors: int = 1) -> Summands:
+        """From the sum of the contributors' words, taken as signed. Raises SumError if they cannot have this sum."""
+        pieces, counts = np.split(total, [shape.wide * PIECES])
+        if np.abs(pieces).max(initial=0) > contributors << PIECE_BITS or not _are_counts(counts):
+            raise SumError("the sum is out of range: a mask was left over, or the counts are too large")
+        wide = (
+            sum(piece << PIECE_BITS * index for index, piece in enumerate(number))
+            for number in pieces.reshape(-1, PIECES).tolist()
+        )
+        return cls(tuple(wide), counts)
+
+    @classmethod
+    def from_bytes(cls, content: bytes, shape: Shape) -> Summands:
+        """The inverse of `words().tobytes()`. Raises SumError."""
+        return cls.of(signed_words(content, shape), shape)
+
+
+def signed_words(content: bytes, shape: Shape) -> NDArray[np.int64]:
+    """Raises SumError if the content has another size than the shape."""
+    if len(content) != 4 * shape.words:
+        raise SumError(f"the values have {len(content)} bytes instead of {4 * shape.words}")
+    return np.frombuffer(content, "<i4").astype(np.int64)
+
+
+def _are_counts(values: NDArray[np.int64]) -> bool:
+    return bool(values.min(initial=0) >= 0 and values.max(initial=0) < MAX_COUNT)

@@ -1,0 +1,28 @@
+"""The learner of a federation that only collects statistics, and so needs no code of its own."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from metisfl_learner.learner import Learner, LearnerContext, ParameterError, TrainingTask, Weights
+
+
+class StatisticsLearner(Learner):
+    """For `table.statistics: Only`. Contributes all rows of the file in parameter `data`."""
+
+    framework = "pandas"
+
+    def __init__(self, context: LearnerContext) -> None:
+        super().__init__(context)
+        if "data" not in context.parameters:
+            raise ParameterError("parameter data is not set; it must be the path of this site's table")
+        self.train_examples, self.test_examples = len(context.table(context.parameters["data"], held_out=0).train.x), 0
+
+    def initial_weights(self) -> NoReturn:
+        raise ParameterError("the table is valid, but StatisticsLearner has no model; it needs table.statistics: Only")
+
+    def train(self, weights: Weights, task: TrainingTask) -> NoReturn:
+        self.initial_weights()
+
+    def evaluate(self, weights: Weights) -> NoReturn:
+        self.initial_weights()

@@ -1,0 +1,48 @@
+"""An aggregator's part in a table's statistics: the sums of its group go up, and the statistics come down."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from metisfl.api import FederationState
+from metisfl.api.requests import EndRequest
+from metisfl.spec.table import TableSpec
+from metisfl.tables.questions import read_question
+from metisfl.wire.sums import Summands
+from metisfl_learner.aggregator.group import Group, GroupError
+from metisfl_learner.tables.contribution import StatisticsNeeded
+
+
+def pass_statistics(group: Group) -> None:
+    """Give the group the federation's statistics, if it has any. Raises StatisticsNeeded and GroupError."""
+    tables = group.context.tables
+    tables.is_used = True
+    if tables.statistics:
+        group.call(lambda: group.controller.replace_statistics(tables.statistics))
+    elif tables.declaration and (table := TableSpec.model_validate_json(tables.declaration)).has_statistics:
+        raise StatisticsNeeded(_GroupContribution(group, table))
+
+
+@dataclass(frozen=True)
+class _GroupContribution:
+    """Implements `Contribution`."""
+
+    group: Group
+    table: TableSpec
+    rows: None = None
+
+    def answer(self, question: str) -> Summands:
+        shape, total = read_question(question).shape(self.table), b""
+        try:
+            while not total:  # Each request waits for some time.
+                total = self.group.call(lambda: self.group.controller.sum(question))
+        except GroupError as error:
+            raise ValueError(str(error)) from error
+        return Summands.from_bytes(total, shape)
+
+    def federation_ended(self, reason: str, statistics: str) -> None:
+        controller = self.group.controller
+        if statistics:
+            self.group.call(lambda: controller.replace_statistics(statistics))
+        end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        self.group.call(lambda: controller.end(end))

@@ -1,0 +1,70 @@
+"""A learner's Sums call: answers the questions for the statistics, until these are known."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl_learner.connection.client import SumStream
+from metisfl_learner.privacy.protection import Protection
+from metisfl_learner.tables.contribution import Contribution
+from metisfl_learner.user_code.worker import Worker
+
+
+@dataclass(eq=False)
+class SumsSession:
+    """`contribution`: None for an evaluator, which only waits. `on_contact`: called for each message that arrives."""
+
+    contribution: Contribution | None
+    protection: Protection
+    worker: Worker
+    log: ContextLogger
+    on_contact: Callable[[], None]
+    _question: str = ""
+    _words: NDArray[np.uint32] = field(default_factory=lambda: np.zeros(0, np.uint32))
+    _logged: str = ""
+
+    async def run(self, stream: SumStream, lease_id: str) -> pb.SumsEnd:
+        """Raises AioRpcError and StreamClosedError if the stream breaks."""
+        try:
+            await stream.send(pb.SumMessage(lease_id=lease_id))
+            while not (task := await stream.receive()).HasField("end"):
+                self.on_contact()
+                if not task.HasField("wait"):
+                    await stream.send(await self._reply(task))
+                elif task.wait != self._logged:
+                    self._logged = task.wait
+                    self.log.info("%s", task.wait)
+            return task.end
+        finally:
+            stream.close()
+
+    async def _reply(self, task: pb.SumTask) -> pb.SumMessage:
+        try:
+            if task.HasField("question"):
+                await self._compute(task.question)
+                step = self.protection.begin(task.task_id)
+            else:
+                step = self.protection.respond(pb.Task(task_id=task.task_id, masking=task.masking))
+            if step is not None:
+                return pb.SumMessage(task_id=task.task_id, masking=step.masking)
+            words = await asyncio.to_thread(self.protection.protect_sum, task.task_id, self._question, self._words)
+            return pb.SumMessage(task_id=task.task_id, values=words.tobytes())
+        except ValueError as error:
+            self.log.warning("no contribution to the statistics: %s", error)
+            return pb.SumMessage(task_id=task.task_id, failure=str(error)[:MAX_ERROR_CHARACTERS])
+
+    async def _compute(self, question: str) -> None:
+        if (contribution := self.contribution) is None:
+            # Evaluators have no protection, and the controller decides who is one.
+            raise ValueError("this learner has joined as an evaluator, and sends no statistics")
+        if question != self._question:
+            self._words = await self.worker.run(lambda: contribution.answer(question).words(), "computing statistics")
+            self._question = question

@@ -1,0 +1,32 @@
+"""How a learner's constructor tells the session that the federation's statistics are needed first."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from metisfl.wire.sums import Summands
+
+
+class Contribution(Protocol):
+    """A learner's part in the statistics. Its methods run in the learner's thread, and may block."""
+
+    @property
+    def rows(self) -> int | None:
+        """Number of the site's own training rows; None for an aggregator."""
+
+    def answer(self, question: str) -> Summands:
+        """`question`: JSON of `metisfl.tables.questions`. Raises ValueError if there is no answer."""
+
+    def federation_ended(self, reason: str, statistics: str) -> None:
+        """It has ended without training. `statistics`: JSON; empty if there are none."""
+
+
+class StatisticsNeeded(BaseException):
+    """Ends a learner's constructor, which is called again once the statistics are known. Do not catch it.
+
+    It is not an Exception, so that `except Exception` in a learner's code does not catch it.
+    """
+
+    def __init__(self, contribution: Contribution) -> None:
+        super().__init__("the federation's statistics are not known yet")
+        self.contribution = contribution

@@ -1,0 +1,75 @@
+"""A site's training rows in the federation's statistics."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+import numpy as np
+
+from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
+from metisfl.logs import ContextLogger
+from metisfl.spec.table import TableSpec
+from metisfl.tables.questions import read_question
+from metisfl.wire.sums import Summands
+from metisfl_learner.tables.table import Split
+
+_FAR = 2.0
+"""A mean is far from that of the other sites from this number of their deviations on."""
+
+_WIDER = 5.0
+"""The same for the ratio of the deviations."""
+
+
+@dataclass(frozen=True)
+class SiteRows:
+    """Implements `Contribution`."""
+
+    table: TableSpec
+    split: Split
+    log: ContextLogger
+
+    @property
+    def rows(self) -> int:
+        return len(self.split.train)
+
+    def answer(self, question: str) -> Summands:
+        return read_question(question).answer(self.table, self.split.rows.columns, self.split.train)
+
+    def federation_ended(self, reason: str, statistics: str) -> None:
+        if statistics:
+            self.compare(StatisticsDocument.model_validate_json(statistics))
+
+    def compare(self, statistics: StatisticsDocument) -> None:
+        """Warn of numbers that lie far from those of the other sites. This stays in the log: it is about one site."""
+        for column in statistics.columns:
+            if column.mean is None:
+                continue
+            values = self.split.rows.columns[column.name]
+            values = values[self.split.train] if self.rows else values
+            values = values[~np.isnan(values)]
+            if len(values) < 2:
+                continue
+            own_mean, own_deviation = float(values.mean()), float(values.std())
+            counted = len(values) if self.rows and len(values) >= statistics.min_count else 0
+            mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
+            if deviation and (abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation):
+                self.log.warning(
+                    "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
+                    "whether it has codes for missing values",
+                    *(self.split.rows.name, column.name, own_mean, own_deviation, mean, deviation),
+                )
+
+
+def _of_others(column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float) -> tuple[float, float]:
+    """Mean and deviation without this site's `count` values, which can dominate the total. If the total cannot contain
+    them, the site has joined later, and it is returned as it is."""
+    assert column.mean is not None
+    assert column.deviation is not None
+    total = column.count or rows
+    if count < total:
+        shift = count * (column.mean - mean) / (total - count)
+        squares = total * column.deviation**2 - count * (deviation**2 + (mean - column.mean) ** 2)
+        if (variance := squares / (total - count) - shift**2) > 0:
+            return column.mean + shift, math.sqrt(variance)
+    return column.mean, column.deviation

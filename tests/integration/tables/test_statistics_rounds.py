@@ -1,0 +1,229 @@
+"""Statistics and scaling with real controllers and sessions, against NumPy on all rows."""
+
+from __future__ import annotations
+
+import asyncio
+import sqlite3
+from contextlib import asynccontextmanager, closing
+from dataclasses import replace
+
+import httpx
+import numpy as np
+import pandas as pd
+import pytest
+
+from metisfl import read_model
+from metisfl.wire.sums import Summands
+from metisfl_controller.conductor.sums.attempt import MaskedAttempt
+from metisfl_controller.rounds.plan import Plan
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.connection.client import SumStream
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.tables import read_inputs
+from metisfl_learner.tables.site_rows import SiteRows
+from tests.integration.in_process import controller, federation, learn
+from tests.integration.sending.test_site_policy import entries, policy
+from tests.integration.test_groups_in_process import running
+from tests.kernels import compile_once
+from tests.unit.secure_aggregation.sessions import identities
+from tests.waiting import until
+
+compile_once()
+
+COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "ill", "type": "Category", "values": ["0", "1"]}]
+TABLE = {"columns": COLUMNS, "target": "ill"}
+ONLY = {**TABLE, "statistics": "Only"}
+MASKS = {"privacy": {"secureAggregation": {}}}
+
+
+def frame(site, rows=None):
+    """Ages differ much between the sites."""
+    chance, rows = np.random.default_rng(site), rows or 400 + 100 * site
+    age, dose = chance.normal(25 + 20 * site, 6, rows), chance.lognormal(size=rows)
+    ill = chance.random(rows) < 1 / (1 + np.exp(-(age - 45) / 8 - dose + 1.5))
+    return pd.DataFrame({"ill": ill.astype(int), "dose": np.where(chance.random(rows) < 0.1, np.nan, dose), "age": age})
+
+
+def site(number):
+    class Site(Learner):
+        """Logistic regression with one step on all rows, so that FedAvg equals central training."""
+
+        def __init__(self, context):
+            super().__init__(context)
+            self.x, self.y = context.table(frame(number), held_out=0).train
+            self.train_examples = self.test_examples = len(self.y)
+
+        def initial_weights(self):
+            return {"w": np.zeros(2)}
+
+        def train(self, weights, task):
+            return TrainingResult({"w": step(weights["w"], self.x, self.y)}, len(self.y))
+
+        def evaluate(self, weights):
+            return Evaluation(len(self.y), {"age": self.x[:, 0].mean(dtype=np.float64)})
+
+    return Site
+
+
+def step(w, x, y):
+    return w - x.T @ (1 / (1 + np.exp(-x @ w)) - y) / len(y)
+
+
+def assert_statistics(document, sites):
+    everything = pd.concat(map(frame, sites))
+    assert (document["learners"], document["rows"]) == (len(sites), len(everything))
+    for column in document["columns"][:2]:
+        values = everything[column["name"]].dropna().to_numpy()
+        assert (column["mean"], column["deviation"]) == pytest.approx((values.mean(), values.std()), rel=1e-12)
+        assert (column["count"], column["missing"]) == (len(values), len(everything) - len(values))
+    assert [each["count"] for each in document["columns"][2]["categories"]] == np.bincount(everything["ill"]).tolist()
+
+
+@asynccontextmanager
+async def federation_of(folder, learners, table=ONLY, **spec):
+    """Yields a function that starts a site, and one that reads a document. Leaving the block stops the sites."""
+    tasks = []
+    async with (
+        controller(folder, federation(learners, 2, table=table, **spec)) as address,
+        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
+    ):
+
+        def start(number, kind=None, **options):
+            tasks.append(asyncio.create_task(learn(address["grpc"], number, kind or site(number), folder, **options)))
+            return tasks[-1]
+
+        async def get(path):
+            return (await api.get(path)).json()
+
+        try:
+            yield start, get
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@pytest.fixture(autouse=True)
+def short_grace(monkeypatch):
+    of = Plan.of
+    monkeypatch.setattr(Plan, "of", lambda *arguments: replace(of(*arguments), gather_grace=0.5))
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
+async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spec):
+    async with federation_of(tmp_path, 3, TABLE, **spec) as (start, get):
+        await asyncio.gather(*map(start, range(3)))
+        assert_statistics(await get("statistics"), range(3))
+        assert (await get("federation"))["warnings"] == []
+    everything = pd.concat(map(frame, range(3)))
+    numbers = everything[["age", "dose"]]
+    x = ((numbers - numbers.mean()) / numbers.std(ddof=0)).fillna(0).to_numpy()
+    file, y = tmp_path / "state/models/v000002.safetensors", everything["ill"].to_numpy()
+    np.testing.assert_allclose(read_inputs(file, numbers), x, atol=1e-6)
+    np.testing.assert_allclose(read_model(file)["w"], step(step(np.zeros(2), x, y), x, y), atol=1e-6)
+    assert read_model(file).input_names.names("columns") == ("age", "dose")
+    with closing(sqlite3.connect(tmp_path / "state/history.sqlite")) as history:
+        assert history.execute("SELECT * FROM sums").fetchall() == []
+
+
+async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkeypatch):
+    sent, send = [], SumStream.send
+    monkeypatch.setattr(SumStream, "send", lambda self, message: (sent.append(message), send(self, message))[1])
+    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(identities(3))))
+        assert_statistics(await get("statistics"), range(3))
+        assert (await get("federation"))["reason"] == "StatisticsCollected"
+    values = [np.frombuffer(message.values, np.uint32) for message in sent if message.values]
+    assert len(values) == sum(bool(message.masking.confirmed) for message in sent) == 6
+    assert all(len(set(words)) >= len(words) - 1 for words in values)
+
+
+@pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
+async def test_a_lost_learner_is_named_and_gets_the_statistics_when_it_returns(tmp_path, monkeypatch, spec):
+    answer, loop = SiteRows.answer, asyncio.get_running_loop()
+
+    def lose_the_last(self, question):
+        if self.rows == len(frame(3)):
+            loop.call_soon_threadsafe(lost.cancel)
+        return answer(self, question)
+
+    monkeypatch.setattr(SiteRows, "answer", lose_the_last)
+    async with federation_of(tmp_path, 4, selection={"minLearners": 3}, **spec) as (start, get):
+        *others, lost = map(start, range(4))
+        await asyncio.gather(*others)
+        await start(3)
+        assert_statistics(await get("statistics"), range(3))
+        (warning,) = (await get("federation"))["warnings"]
+        assert (warning["reason"], "site-3" in warning["message"]) == ("StatisticsIncomplete", True)
+
+
+async def test_a_restarted_controller_repeats_a_sum_only_with_its_contributors(tmp_path, monkeypatch):
+    opening, spec = asyncio.Event(), {"selection": {"minLearners": 3}, **MASKS}
+
+    async def never_open(_) -> Summands:
+        opening.set()
+        await asyncio.Event().wait()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MaskedAttempt, "open", never_open)
+        async with federation_of(tmp_path, 4, **spec) as (start, _):
+            list(map(start, range(3)))
+            await asyncio.wait_for(opening.wait(), 60)
+    async with federation_of(tmp_path, 4, **spec) as (start, get):
+        await asyncio.gather(*map(start, (3, 2, 1, 0)))
+        document = await get("statistics")
+        assert_statistics(document, range(3))
+    async with federation_of(tmp_path, 4, **spec) as (start, get):
+        assert await get("statistics") == document
+
+
+async def test_a_late_learner_is_scaled_like_the_others(tmp_path):
+    spec = {"selection": {"minLearners": 2}, "termination": {"maxRounds": 100_000}}
+    async with federation_of(tmp_path, 3, TABLE, **spec) as (start, get):
+        start(0), start(1)
+        await until((tmp_path / "state/models/v000000.safetensors").exists)
+        start(2)
+
+        async def of_late_learner():
+            return [each for each in await get("evaluations?limit=1000") if each["learner"] == "site-2"]
+
+        late = await until(of_late_learner)
+    ages = pd.concat(map(frame, range(2)))["age"]
+    assert late[0]["metrics"]["age"] == pytest.approx((frame(2)["age"].mean() - ages.mean()) / ages.std(ddof=0))
+
+
+@pytest.mark.parametrize("table", [TABLE, ONLY], ids=["training", "only"])
+async def test_sums_pass_through_an_aggregator(tmp_path, table):
+    async with running(tmp_path, [site(0), site(1)], site(2), table=table) as (root, group, tasks):
+        await asyncio.gather(*tasks)
+        document, status = (await root.get("/v1/statistics")).json(), (await root.get("/v1/federation")).json()
+        assert_statistics(document, range(3))
+        assert (await group.get("/v1/statistics")).json() == document
+    assert status["state"] == "Complete"
+    assert [metric["value"] for metric in status["metrics"]] == [pytest.approx(0, abs=1e-6)] * (table is TABLE)
+
+
+async def test_too_few_values_for_scaling_fail_the_federation(tmp_path):
+    async with federation_of(tmp_path, 1, {**TABLE, "minCount": 390}) as (start, get):
+        await start(0)
+        status = await get("federation")
+    assert (status["state"], status["reason"]) == ("Failed", "StatisticsFailed")
+    assert "column 'dose' cannot be scaled" in status["message"]
+
+
+async def test_a_site_policy_refuses_statistics_and_the_ledger_lists_them(tmp_path):
+    async with federation_of(tmp_path, 2, selection={"minLearners": 1}) as (start, get):
+        for field, value in (("sendStatistics", False), ("minExamples", 10_000)):
+            with pytest.raises(PolicyError, match=field):
+                await start(1, policy=policy(tmp_path / "refusing", **{field: value}))
+        await start(1, policy=policy(tmp_path / "agreeing"))
+        assert_statistics(await get("statistics"), [1])
+    assert [len(entries(tmp_path / name, "statistics")) for name in ("refusing", "agreeing")] == [0, 2]
+
+
+async def test_a_learner_that_ignores_the_table_is_refused(tmp_path):
+    ignoring = type("Ignoring", (site(0),), {"__init__": Learner.__init__, "train_examples": 1, "test_examples": 1})
+    async with federation_of(tmp_path, 1, TABLE) as (start, _):
+        with pytest.raises(FatalError, match=r"does not call context\.table"):
+            await start(0, ignoring)

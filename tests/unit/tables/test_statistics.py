@@ -1,0 +1,143 @@
+"""Exact sums, and the statistics that follow from them, against NumPy on all rows."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+from metisfl import logs
+from metisfl.api.statistics import StatisticsDocument
+from metisfl.cli.main import main
+from metisfl.display.statistics import statistics_lines
+from metisfl.spec.table import MAX_COLUMNS, TableSpec
+from metisfl.tables.preparation import Preparation, is_similar
+from metisfl.tables.questions import Grid, Histograms, Moments
+from metisfl.tables.statistics import statistics_of
+from metisfl.wire.limits import MAX_MESSAGE_BYTES
+from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
+from metisfl_learner.tables.reading import Rows
+from metisfl_learner.tables.site_rows import SiteRows
+from metisfl_learner.tables.table import Split
+
+NUMBER = TableSpec.model_validate({"columns": [{"name": "n"}]})
+CATEGORY = TableSpec.model_validate({"columns": [{"name": "n", "type": "Category", "values": list("abcde")}]})
+
+
+def total_of(parts: list[Summands], shape: Shape) -> Summands:
+    words = np.sum([part.words() for part in parts], axis=0, dtype=np.uint32)
+    return Summands.of(signed_words(words.tobytes(), shape), shape, len(parts))
+
+
+def statistics(table: TableSpec, *sites: Any) -> StatisticsDocument:
+    def total(question: Any) -> Summands:
+        parts = [question.answer(table, {"n": np.asarray(site)}, np.arange(len(site))) for site in sites]
+        return total_of(parts, question.shape(table))
+
+    totals = Moments().totals(table, total(Moments()))
+    histograms = Histograms.after(totals)
+    return statistics_of(table, totals, histograms, histograms.totals(total(histograms)))
+
+
+def test_a_thousand_learners_add_wide_numbers_exactly() -> None:
+    chance = random.Random(0)
+    numbers = [(-1, MAX_WIDE // 1000, chance.randrange(-MAX_WIDE, MAX_WIDE) // 1000) for _ in range(1000)]
+    total = total_of([Summands(each, np.array([1 << 20])) for each in numbers], Shape(3, 1))
+    assert (total.wide, total.counts.tolist()) == (tuple(map(sum, zip(*numbers, strict=True))), [1000 << 20])
+    assert Summands.from_bytes(total.words().tobytes(), Shape(3, 1)).wide == total.wide
+
+
+def test_overflow_and_left_over_masks_are_refused() -> None:
+    for wide, count in ((MAX_WIDE, 0), (0, MAX_COUNT), (0, -1)):
+        with pytest.raises(SumError, match="too large"):
+            Summands((wide,), np.array([count])).words()
+    with pytest.raises(SumError, match="a mask was left over"):
+        Summands.of(signed_words(np.random.default_rng(0).bytes(80), Shape(1, 0)), Shape(1, 0), 1000)
+    with pytest.raises(SumError, match="tables have 4294967296 rows"):
+        Moments().totals(NUMBER, Summands((1 << 32, 0, 0), np.zeros(4, np.int64)))
+
+
+def test_the_largest_table_fits_into_a_message() -> None:
+    table = TableSpec.model_validate({"columns": [{"name": f"c{n}"} for n in range(MAX_COLUMNS)]})
+    question = Histograms(grids={column.name: Grid(centre=0, width=1) for column in table.columns})
+    assert 4 * question.shape(table).words < MAX_MESSAGE_BYTES - 1000
+
+
+@pytest.mark.parametrize(("centre", "width"), [(0, 1), (-5e-12, 1e-13), (1.7e9, 3), (1.7e18, 1e12), (0, 1e22)])
+def test_moments_and_quantiles_are_those_of_all_rows(centre: float, width: float) -> None:
+    chance = np.random.default_rng(0)
+    sites = [centre + width * (shift + chance.lognormal(size=size)) for shift, size in ((0, 4000), (3, 700), (-2, 30))]
+    everything = np.concatenate(sites)
+    (column,) = statistics(NUMBER, *sites).columns
+    assert column.mean == pytest.approx(everything.mean(), rel=1e-12, abs=0)
+    assert column.deviation == pytest.approx(everything.std(), rel=1e-7, abs=0)
+    assert len(column.quantiles) == 5
+    for percent, value in column.quantiles.items():
+        assert abs(value - np.percentile(everything, int(percent))) < 0.02 * everything.std()
+    edges = [-np.inf, *(each.upper for each in column.histogram[:-1]), np.inf]
+    assert [each.count for each in column.histogram] == np.histogram(everything, edges)[0].tolist()
+
+
+def test_a_constant_column_is_not_magnified() -> None:
+    document = statistics(NUMBER, [0.1] * 33, [0.1] * 170)
+    assert Preparation.of(NUMBER, document).numbers["n"].scale == 1
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_no_small_count_is_shown_or_follows_from_the_total(seed: int) -> None:
+    chance = np.random.default_rng(seed)
+    size, missing = int(chance.integers(11, 300)), int(chance.choice([0, 1, 10, 11]))
+    numbers = np.append(chance.pareto(1.5, size).round(seed % 3), [np.nan] * missing)
+    codes = np.append(chance.choice(5, size, p=chance.dirichlet([0.4] * 5)), [-1] * missing).astype(np.int32)
+    for document in (statistics(NUMBER, numbers), statistics(CATEGORY, codes)):
+        (column,) = document.columns
+        counts = [*(each.count for each in (*column.histogram, *column.categories)), column.missing or 0]
+        assert all(count == 0 or count >= 11 for count in counts)
+        assert sum(counts) == document.rows
+        assert (column.count is None) == (0 < missing < 11)
+        assert "n" in "".join(statistics_lines(document))
+    for each in column.categories:
+        members = ["abcde".index(value) for value in each.values] + [-1] * each.includes_missing
+        assert each.count == np.isin(codes, members).sum()
+
+
+def test_the_command_names_a_missing_summary_and_merged_values(tmp_path: Path) -> None:
+    result = CliRunner().invoke(main, ["statistics", str(tmp_path)])
+    assert (result.exit_code, "summary.json cannot be read" in result.output) == (1, True)
+    lines = list(statistics_lines(statistics(CATEGORY, np.array([0] * 40 + [1] * 9 + [2] * 2 + [-1], np.int32))))
+    assert [line.split() for line in lines[2:]] == [
+        ["n", "(missing:", "<11)"],
+        ["a", "40", "█" * 20],
+        ["d", "0"],
+        ["e", "0"],
+        ["b", "or", "c", "or", "missing", "12", "█" * 6],
+    ]
+
+
+def test_a_learner_with_few_values_adds_nothing() -> None:
+    (column,) = statistics(NUMBER, np.arange(20.0), [1000.0] * 10).columns
+    assert (column.learners, column.count, column.mean) == (1, 20, 9.5)
+    with pytest.raises(ValueError, match="column 'n' cannot be scaled"):
+        Preparation.of(NUMBER, statistics(NUMBER, [1.0] * 10))
+
+
+def test_preparations_are_similar_unless_their_scaling_differs() -> None:
+    sites = (np.arange(100.0), np.arange(101.0), np.arange(100.0) + 20)
+    one, near, far = (Preparation.of(NUMBER, statistics(NUMBER, site)).to_json() for site in sites)
+    assert (is_similar(one, near), is_similar(one, far)) == (True, False)
+
+
+@pytest.mark.parametrize("factor", [1, 10, 0.1])
+def test_a_site_with_another_unit_is_told(factor: float, caplog: pytest.LogCaptureFixture) -> None:
+    chance = np.random.default_rng(0)
+    sites = {name: chance.normal(14, 3.5, size) for name, size in (("a", 230), ("b", 140), ("c", 90))}
+    sites["b"] *= factor
+    document = statistics(NUMBER, *sites.values())
+    for name, values in sites.items():
+        rows = Rows(name, {"n": values}, np.arange(len(values)))
+        SiteRows(NUMBER, Split.of(rows, NUMBER, 0), logs.logger("test")).compare(document)
+    assert [record.getMessage()[:13] for record in caplog.records] == ["b: column 'n'"] * (factor != 1)
