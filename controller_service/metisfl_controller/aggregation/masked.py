@@ -7,21 +7,26 @@ mean as if it were the only update.
 
 which is the step of FedAvg and of FedNova. A rule of the mean family moves the model by a single update's own value, or
 has its server optimiser take that as the gradient. Sums are of unsigned 32-bit integers and wrap: they are exact.
+
+Tensors that are not trained are sent whole, as f_k · w_k, and their mean is the sum divided by F.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
+from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.masks import Mask, apply_masks
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.weights import accumulated_steps
 from metisfl.wire.codecs import Encoding
-from metisfl.wire.layout import Buffer, Layout
-from metisfl.wire.masked import masked_parts, masked_values
+from metisfl.wire.layout import Buffer, Layout, is_float
+from metisfl.wire.masked import is_quantised, masked_parts, masked_values, masked_words
 from metisfl_controller.aggregation.mapped import tiles
 from metisfl_controller.aggregation.rule import Rule, Staged
 
@@ -61,7 +66,7 @@ class MaskedMean(Rule):
         self._clipping_range = clipping_range
         self._local_momentum = local_momentum
         self._threads = threads
-        self._sum = masked_values(allocate(4 * encoding.layout.parameters))
+        self._sum = masked_values(allocate(4 * masked_words(encoding.layout)))
         self._mean = allocate(encoding.nbytes)
         self._empty = True
         self._opened = False
@@ -69,7 +74,7 @@ class MaskedMean(Rule):
     @staticmethod
     def kept_bytes(layout: Layout) -> int:
         """Memory that it needs in addition to `inner`: the sum and the mean."""
-        return 4 * layout.parameters + layout.nbytes
+        return 4 * masked_words(layout) + layout.nbytes
 
     def reset(self) -> None:
         self._empty, self._opened = True, False
@@ -110,6 +115,9 @@ class MaskedMean(Rule):
             apply_masks(self._sum[start:stop], masks, start=start, threads=self._threads)
         for segment, part in masked_parts(self._encoding.layout):
             values, means = self._sum[part], segment.of(self._mean)
+            if not is_quantised(segment):
+                _restore_whole(values, means, weights, len(contributions))
+                continue
             for start, stop in tiles(segment.elements, read=[values], written=[means], tile=_BLOCK):
                 means[start:stop] = scale * quantisation.restore(values[start:stop], weights, len(contributions))
         self._opened = True
@@ -124,3 +132,11 @@ class MaskedMean(Rule):
 
     def restore(self, state: Mapping[str, Buffer]) -> None:
         self._inner.restore(state)
+
+
+def _restore_whole(words: NDArray[np.uint32], into: NDArray[Any], weights: float, contributors: int) -> None:
+    """The weighted mean of a segment in fixed point. Integers are rounded."""
+    for start in range(0, len(into), _BLOCK):
+        block = words[start * fixed_point.PIECES : (start + _BLOCK) * fixed_point.PIECES]
+        mean = fixed_point.mean_of(block, weights, contributors)
+        into[start : start + _BLOCK] = mean if is_float(into.dtype) else np.rint(mean)

@@ -11,21 +11,26 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.wire.layout import Buffer, Layout, LayoutError, Segment, TensorSpec, is_float, numpy_dtype
+from metisfl.secure_aggregation.fixed_point import PIECES
+from metisfl.wire.layout import Buffer, Layout, Segment, TensorSpec, is_float
 
 _NAME = "masked"
 
 
 def masked_layout(model: Layout) -> Layout:
-    """The layout of a model's masked update. Raises LayoutError for a model with tensors that cannot be masked."""
-    for tensor in model.tensors:
-        if not tensor.trainable or not is_float(numpy_dtype(tensor.dtype)):
-            raise LayoutError(
-                f"tensor '{tensor.name}' ({tensor}) cannot be masked, and privacy.secureAggregation lets nothing "
-                "travel in the clear: only trainable floating-point tensors can be sent. Use GroupNorm in place of "
-                "BatchNorm, or leave such tensors out of what the learner sends"
-            )
-    return Layout((TensorSpec(_NAME, "int32", (model.parameters,)),))
+    """The layout of a model's masked update."""
+    return Layout((TensorSpec(_NAME, "int32", (masked_words(model),)),))
+
+
+def masked_words(model: Layout) -> int:
+    """The length of the vector."""
+    return sum(map(_words, model.segments))
+
+
+def is_quantised(segment: Segment) -> bool:
+    """Whether the segment's changes are clipped and quantised. Other segments, such as running means and counters, are
+    sent whole, in fixed point."""
+    return segment.trainable and is_float(segment.dtype)
 
 
 def masked_values(section: Buffer) -> NDArray[np.uint32]:
@@ -34,8 +39,12 @@ def masked_values(section: Buffer) -> NDArray[np.uint32]:
 
 
 def masked_parts(model: Layout) -> Iterator[tuple[Segment, slice]]:
-    """Each segment of the model, and the position of its values in the vector."""
+    """Each segment of the model, and the position of its words in the vector."""
     start = 0
     for segment in model.segments:
-        yield segment, slice(start, start + segment.elements)
-        start += segment.elements
+        yield segment, slice(start, start + _words(segment))
+        start += _words(segment)
+
+
+def _words(segment: Segment) -> int:
+    return segment.elements * (1 if is_quantised(segment) else PIECES)

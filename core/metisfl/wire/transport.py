@@ -87,7 +87,7 @@ class Transport:
         return Sections.of(self.download(layout), self._control(layout))
 
     def upload_sections(self, layout: Layout) -> Sections:
-        """The sections of an upload. Raises LayoutError as above, and if the model cannot be masked."""
+        """The sections of an upload. Raises LayoutError as above."""
         if self.masked:
             return Sections.of(Encoding(masked_layout(layout), Codec.FLOAT32, updates=True))
         return Sections.of(self.upload(layout), self._control(layout))

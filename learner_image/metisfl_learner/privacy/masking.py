@@ -16,6 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities
 from metisfl.secure_aggregation.learner_session import LearnerSession
@@ -24,7 +25,7 @@ from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import accumulated_steps, relative_weight
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
-from metisfl.wire.masked import masked_parts, masked_values
+from metisfl.wire.masked import is_quantised, masked_parts, masked_values
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tasks.execution import Result
@@ -157,10 +158,21 @@ class Masks(Protection):
         layout = encoder.downloads.model.layout
         vector = masked_values(section)
         quantisation = Quantisation(self._terms.clipping_range, len(session.roster.members))
-        weight = self._weight(result.report, session.roster.largest_examples)
+        largest = session.roster.largest_examples
+        weight = self._weight(result.report, largest)
         clipped = 0
         for segment, part in masked_parts(layout):
-            clipped += quantisation.quantise(segment.of(update), weight, vector[part], result.content.scale)
+            values = segment.of(update)
+            if is_quantised(segment):
+                clipped += quantisation.quantise(values, weight, vector[part], result.content.scale)
+            elif (index := fixed_point.first_overflow(values)) is not None:
+                raise SecureAggregationError(
+                    f"tensor '{layout.tensor_at(segment, index)}' has a value that is not finite or beyond "
+                    f"±{fixed_point.LARGEST:.2g}, and cannot be masked; if it is constant, do not send it"
+                )
+            else:
+                # Unlike a change, it does not grow with the number of steps, so FedNova does not divide it.
+                fixed_point.split(values, relative_weight(result.report.examples, largest), vector[part])
         if clipped:
             self._warn(
                 "ValuesClipped",

@@ -60,7 +60,7 @@ class UpdateEncoder:
 
     def __init__(self, transport: Transport, layout: Layout, stores: Stores) -> None:
         """Raises CodecError if the codec does not support this model, and LayoutError if the model cannot have control
-        variates, or cannot be masked."""
+        variates."""
         self.transport = transport
         self.downloads = transport.download_sections(layout)
         self.uploads = transport.upload_sections(layout)

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
+from metisfl.wire.masked import is_quantised
 from metisfl_learner.updates.error_feedback import ErrorFeedback
 from metisfl_learner.user_code.checks import DivergedError
 
@@ -62,13 +63,14 @@ class Subtract(UpdateStep):
 
 @dataclass(frozen=True)
 class ClipNorm(UpdateStep):
-    """Scales a difference down to an L2 norm of at most `limit`."""
+    """Scales the difference of the trained tensors down to an L2 norm of at most `limit`."""
 
     layout: Layout
     limit: float
 
     def apply(self, update: Update) -> Update:
-        norm = math.sqrt(math.fsum(_squares(segment.of(update.values)) for segment in self.layout.segments))
+        changes = (segment.of(update.values) for segment in self.layout.segments if is_quantised(segment))
+        norm = math.sqrt(math.fsum(map(_squares, changes)))
         return replace(update, scale=self.limit / norm) if norm > self.limit else update
 
 

@@ -37,8 +37,9 @@ Partial = kind(Site, send=("middle.*", "head.*"))
         (Partial, {"aggregation": {"rule": "FedAvg", "serverOptimizer": {"type": "Momentum", "momentum": "0.5"}}}),
         (TiedSite, {"transport": {"compression": {"type": "Zstd"}}}),
         (Partial, {"training": {**TRAINING, "proximalMu": "0.5"}}),
+        (Site, {"aggregation": {"rule": "FedNova", "clipNorm": "0.1"}}),
     ],
-    ids=["frozen and personal tensors", "server optimiser", "tied tensors", "FedProx"],
+    ids=["frozen and personal tensors", "server optimiser", "tied tensors", "FedProx", "BatchNorm"],
 )
 async def test_the_model_is_that_of_updates_in_the_clear(tmp_path: Path, learner: Any, spec: dict[str, Any]) -> None:
     masked, rounds = await run(tmp_path / "masked", learner, sites=3, **spec, **MASKS)
@@ -180,8 +181,6 @@ async def test_learners_that_cannot_take_part_are_told_why(tmp_path: Path) -> No
     async with controller(tmp_path, federation(3, 1, **MASKS)) as addresses:
         with pytest.raises(FatalError, match="this learner's release does not mask its updates"):
             await learn(addresses["grpc"], 0, Partial, tmp_path / "learners", capabilities=old)
-        with pytest.raises(FatalError, match=r"tensor 'norm.running_mean' .* cannot be masked.*Use GroupNorm"):
-            await learn(addresses["grpc"], 1, Site, tmp_path / "learners")
 
 
 async def test_learners_with_identity_keys_confirm_the_contributors_to_each_other(tmp_path: Path) -> None:

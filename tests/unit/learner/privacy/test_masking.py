@@ -17,7 +17,7 @@ from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.wire.codecs import Codec
-from metisfl.wire.layout import Layout, LayoutError
+from metisfl.wire.layout import Layout
 from metisfl.wire.masked import masked_values
 from metisfl.wire.transport import Transport
 from metisfl_learner.privacy.masking import Masks
@@ -241,9 +241,8 @@ async def test_a_restarted_learner_refuses_to_open_a_sum() -> None:
     ("arrays", "frozen"),
     [({"w": np.zeros(3), "steps": np.arange(3)}, ()), ({"w": np.zeros(3), "mean": np.zeros(2)}, ("mean",))],
 )
-def test_models_of_which_a_part_would_travel_in_the_clear_are_refused(
+def test_tensors_that_are_not_trained_are_part_of_the_masked_vector(
     arrays: dict[str, np.ndarray], frozen: tuple[str, ...]
 ) -> None:
-    name = "mean" if frozen else "steps"
-    with pytest.raises(LayoutError, match=f"tensor '{name}'.*cannot be masked"):
-        TRANSPORT.upload_sections(Layout.of(arrays, frozen=frozen))
+    (tensor,) = TRANSPORT.upload_sections(Layout.of(arrays, frozen=frozen)).model.layout.tensors
+    assert tensor.shape == (3 + 6 * (2 if frozen else 3),)

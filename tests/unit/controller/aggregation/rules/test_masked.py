@@ -18,7 +18,7 @@ from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.spec import parse_federation
-from metisfl.wire.layout import Buffer, Layout, LayoutError, aligned_zeros
+from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.transport import Transport
 from metisfl_controller.aggregation.masked import Contribution, MaskedMean
 from metisfl_controller.aggregation.registry import masked_rule_of, rule_of
@@ -39,11 +39,15 @@ def arrays(seed: int, around: float = 0.0) -> dict[str, np.ndarray]:
     return {
         "w": (around + rng.normal(0, 0.3, (301, 7))).astype(np.float32),
         "double": around + rng.normal(0, 0.3, 5),
+        "variance": (10.0 ** rng.uniform(-8, 12, 40)).astype(np.float32),
+        "mean": rng.normal(0, 1e4, 6),
+        "batches": rng.integers(-(10**9), 10**9, 3),
+        "flags": np.array([True, False, seed == 3]),
         "b": (around + rng.normal(0, 0.3, 9)).astype(np.float32),
     }
 
 
-LAYOUT = Layout.of(arrays(0))
+LAYOUT = Layout.of(arrays(0), frozen=("variance", "mean"))
 BASE = LAYOUT.pack(arrays(0))
 TRAINED = [LAYOUT.pack(arrays(1 + k)) for k in LEARNERS]
 
@@ -157,7 +161,12 @@ def test_the_model_is_that_of_updates_in_the_clear(aggregation: dict[str, Any], 
         masked.open(masks, len(EXAMPLES), contributions(spec, lost))
         found = LAYOUT.views(masked.finish(BASE, []))
         for name, tensor in expected.items():
-            assert np.abs(found[name] - tensor).max() < 1e-6
+            if name in ("w", "double", "b"):
+                assert np.abs(found[name] - tensor).max() < 1e-6
+            else:
+                # A mean of integers that ends in .5 may be rounded either way.
+                rtol, atol = {"variance": (2e-7, 0), "mean": (1e-12, 0), "batches": (0, 1), "flags": (0, 0)}[name]
+                np.testing.assert_allclose(found[name].astype(np.float64), tensor, rtol=rtol, atol=atol)
 
 
 def test_without_the_masks_nothing_comes_out() -> None:
@@ -190,13 +199,12 @@ def test_a_stored_sum_is_gone_on_from() -> None:
     assert np.array_equal(*models)
 
 
-@pytest.mark.parametrize(
-    ("extra", "frozen"), [({"steps": np.array(3)}, ()), ({"mean": np.zeros(2, np.float32)}, ("mean",))]
-)
-def test_tensors_that_cannot_be_masked_are_refused(extra: dict[str, np.ndarray], frozen: tuple[str, ...]) -> None:
-    layout = Layout.of(arrays(0) | extra, frozen)
-    with pytest.raises(LayoutError, match=f"'{next(iter(extra))}' .* cannot be masked"):
-        UpdateEncoder(MASKED, layout, Stores())
+@pytest.mark.parametrize("value", [2.0**60, -np.inf, np.nan])
+def test_a_tensor_that_would_overflow_is_refused(value: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    trained = LAYOUT.pack(arrays(1) | {"mean": np.full(6, value)})
+    monkeypatch.setitem(globals(), "TRAINED", [trained] * len(LEARNERS))
+    with pytest.raises(SecureAggregationError, match="tensor 'mean' has a value that is not finite or beyond"):
+        asyncio.run(masked_uploads(spec_of(), set()))
 
 
 def test_a_learner_without_the_keys_masks_nothing() -> None:
