@@ -79,6 +79,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
     "undefined_metric": _outside_of_spec("no", "yes"),
     "pooled": _outside_of_spec("no", "yes"),
     "best": {"no": {}, "yes": {"evaluation.best": {"metric": "score", "goal": "Maximise"}}},
+    "table": {"no": {}, "yes": {"table.columns": [{"name": "n"}]}},
     "fault": _outside_of_spec("no", "failing", "slow"),
     "interruption": _outside_of_spec("no", "resume", "restore", "more-rounds"),
 }

@@ -33,6 +33,8 @@ class CombinationLearner(Learner):
         self._plan = plan = Plan(parse(Path("row").read_text()))
         self._journal = Journal(Path.cwd())
         self._name = learner_name(context.state_dir)
+        if plan.has("table"):
+            self._read_table()
         self._is_baseline = context.state_dir.name == "local-baseline"
         self._frozen = model.frozen(plan, from_file=False)
         self._personal = KeptArrays(context, "personal-tensors", essential=True)
@@ -41,6 +43,12 @@ class CombinationLearner(Learner):
         self.test_examples = model.held_out_examples(plan, self._name)
         self._schedule = Schedule(plan, self._journal)
         self._schedule.after_joining(self._name)
+
+    def _read_table(self) -> None:
+        import pandas  # only here, as it takes a second
+
+        table = self.context.table(pandas.DataFrame({"n": model.column(self._name)}), held_out=0)
+        self._journal.write("table", self._name, scaled=table.train.x[:, 0].astype(np.float64))
 
     def initial_weights(self) -> Weights:
         return model.initial(self._plan, from_file=False)

@@ -86,3 +86,8 @@ def predictions(plan: Plan, learner: str, values: np.ndarray) -> tuple[np.ndarra
     """Targets and predictions for pooled metrics. Their signs are the classes."""
     rows = slice(ZEROS, ZEROS + 5 + 3 * [*plan.learners, EVALUATOR].index(learner))
     return _vector(learner)[rows], values[rows]
+
+
+def column(learner: str) -> np.ndarray:
+    """The numbers in a learner's table."""
+    return 1000 + 50 * _vector(f"table {learner}")[ZEROS:]

@@ -6,7 +6,7 @@ and quorum allow. Everything else is computed. Each check raises AssertionError.
 
 from __future__ import annotations
 
-from tests.combinations.oracle import learner_state, masks, metrics, participation, privacy, versions
+from tests.combinations.oracle import learner_state, masks, metrics, participation, privacy, table, versions
 from tests.combinations.oracle.record import Record
 
 CHECKS = (
@@ -24,6 +24,7 @@ CHECKS = (
     masks.check_uploads,
     privacy.check_epsilon,
     privacy.check_ledgers,
+    table.check_scaling,
     learner_state.check_control_variates,
     learner_state.check_personal_tensors,
     learner_state.check_baselines,
