@@ -15,11 +15,15 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl import roc
+
 Sums: TypeAlias = NDArray[np.float64]
 
+AUC = "auc"
 CONFUSION_MATRIX = "confusion_matrix"
 MAX_SUMS = 16_384
-"""Maximum number of values for one metric: 128 classes in a confusion matrix, and 5,461 for precision, recall or F1."""
+"""Maximum number of values for one metric: 128 classes in a confusion matrix, 8 for the AUC, and 5,461 for precision,
+recall or F1."""
 
 
 @dataclass(frozen=True)
@@ -94,6 +98,8 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     "f1": PooledMetric(3, _f1),
     # A row for each class of targets, and a column for each predicted class.
     CONFUSION_MATRIX: PooledMetric(None, None),
+    # Rows: the histogram of the scores of negative examples, and that of positive ones.
+    AUC: PooledMetric(2 * roc.BINS, roc.area),
     # Rows: examples, and their squared errors. R² adds the mean of the targets, and their squared deviations from it.
     "rmse": PooledMetric(2, _rmse),
     "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,)),

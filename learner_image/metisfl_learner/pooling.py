@@ -13,7 +13,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.pooled_metrics import CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
+from metisfl import roc
+from metisfl.pooled_metrics import AUC, CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
 
 _OF_CLASSES = ("precision", "recall", "f1")
 
@@ -37,7 +38,7 @@ class PooledMetrics:
 
     @property
     def needs_classes(self) -> bool:
-        return any(name in (*_OF_CLASSES, CONFUSION_MATRIX) for name in self.names)
+        return any(name in (*_OF_CLASSES, CONFUSION_MATRIX, AUC) for name in self.names)
 
     @property
     def needs_values(self) -> bool:
@@ -69,6 +70,37 @@ class PooledMetrics:
         for name in _OF_CLASSES:
             self._add(name, lambda: np.sum([targets & predicted, targets, predicted], axis=1))
 
+    def add_logits(self, targets: Any, logits: Any) -> None:
+        """For auc. `targets`: 0 or 1. `logits`: the log-odds of 1. Shape (examples,) or, with several labels or one
+        column for each class, (examples, columns); the metric is then the mean over the columns."""
+        if AUC in self.names:
+            targets, logits = _columns(targets, logits)
+            _check_auc_columns(targets.shape[1])
+            columns = zip(_class_numbers(targets, 2).T, logits.astype(np.float64).T, strict=True)
+            self._add(AUC, lambda: np.transpose([roc.histograms_of(*column) for column in columns]))
+
+    def add_class_logits(self, targets: Any, logits: Any) -> None:
+        """The same for each class against the rest. `targets`: the numbers of the classes. `logits`: shape (examples,
+        classes), before softmax; logarithms of probabilities will do."""
+        if AUC in self.names:
+            values = np.asarray(logits, np.float64)
+            # With two classes, both have the same AUC.
+            classes = np.arange(1 if values.shape[1] == 2 else 0, values.shape[1])
+            _check_auc_columns(len(classes))
+            with np.errstate(invalid="ignore"):
+                odds = [values[:, each] - np.logaddexp.reduce(np.delete(values, each, 1), axis=1) for each in classes]
+            self.add_logits(np.reshape(targets, (-1, 1)) == classes, np.transpose(odds))
+
+    def add_probabilities(self, targets: Any, probabilities: Any) -> None:
+        """As `add_logits`, for probabilities of 1."""
+        if AUC not in self.names:
+            return
+        values = np.asarray(probabilities, np.float64)
+        if ((values < 0) | (values > 1)).any():
+            raise ValueError("probabilities must be from 0 to 1; use add_logits for other scores")
+        with np.errstate(divide="ignore"):
+            self.add_logits(targets, np.log(values) - np.log1p(-values))
+
     def add_values(self, targets: Any, predicted: Any) -> None:
         """For rmse and r2. Shape (examples,) or (examples, outputs). The metrics are means over the outputs."""
         targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
@@ -88,6 +120,11 @@ class PooledMetrics:
             if before is not None and before.shape != sums.shape:
                 raise ValueError(f"the batches of {name} differ in their number of classes or outputs")
             self._sums[name] = sums if before is None else POOLED_METRICS[name].add(before, sums)
+
+
+def _check_auc_columns(count: int) -> None:
+    if count > (most := MAX_SUMS // (2 * roc.BINS)):
+        raise ValueError(f"auc allows at most {most} classes or labels, and there are {count}")
 
 
 def _columns(targets: Any, predicted: Any) -> tuple[NDArray[Any], NDArray[Any]]:

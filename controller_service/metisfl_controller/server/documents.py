@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+from metisfl import roc
 from metisfl.api import (
     ActivityDocument,
     ConfusionMatrix,
@@ -18,12 +19,13 @@ from metisfl.api import (
     LearnerDocument,
     MetricValue,
     ModelDocument,
+    RocCurve,
     RoundDocument,
     RoundProgress,
     UpdateDocument,
 )
 from metisfl.api.reasons import RunReason
-from metisfl.pooled_metrics import CONFUSION_MATRIX
+from metisfl.pooled_metrics import AUC, CONFUSION_MATRIX
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
@@ -75,6 +77,7 @@ def federation_document(conductor: Conductor, published_version: StoredVersion |
         metrics=_newest(committed.version_metrics, published),
         evaluator_metrics=_newest(committed.evaluator_metrics, published),
         confusion_matrices=_confusion_matrices(committed),
+        roc_curves=_roc_curves(committed),
         global_model=GlobalModel(
             version=latest.version,
             sha256=latest.published.sha256,
@@ -276,6 +279,14 @@ def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
         ConfusionMatrix(version=version, source=source, counts=[list(map(round, row)) for row in total.sums.tolist()])
         for source, (version, totals) in committed.totals.items()
         if (total := totals.get(CONFUSION_MATRIX))
+    ]
+
+
+def _roc_curves(committed: CommittedState) -> list[RocCurve]:
+    return [
+        RocCurve(version=version, source=source, auc=roc.area(total.sums), true_positive_rates=rates.round(4).tolist())
+        for source, (version, totals) in committed.totals.items()
+        if (total := totals.get(AUC)) and (rates := roc.curve(total.sums)) is not None
     ]
 
 

@@ -53,6 +53,15 @@ class ConfusionMatrix(_Document):
     counts: list[list[int]] = Field(description="A row for each class, and a column for each predicted class")
 
 
+class RocCurve(_Document):
+    """The curve of the pooled metric `auc`; with several classes or labels, the mean of their curves."""
+
+    version: int
+    source: str = Field(description="Learners or Evaluators")
+    auc: float
+    true_positive_rates: list[float] = Field(description="At evenly spaced false positive rates from 0 to 1")
+
+
 class LearnerDocument(_Document):
     """One learner as the controller sees it."""
 
@@ -186,6 +195,7 @@ class FederationDocument(_Document):
     confusion_matrices: list[ConfusionMatrix] = Field(
         default=[], description="Of the newest version that learners have evaluated, and the same for evaluators"
     )
+    roc_curves: list[RocCurve] = Field(default=[], description="Of the same versions")
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the published one")
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     compiling: KernelProgress | None = Field(

@@ -20,7 +20,8 @@ from metisfl.page.comparison import Comparison
 
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table"),
-    *("summary", "warnings", "metrics", "statistics", "confusion", "sites", "timeline", "learners", "models", "rounds"),
+    *("summary", "warnings", "metrics", "statistics", "confusion", "roc"),
+    *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),
 )
 """Each module only imports from those before it."""

@@ -16,6 +16,7 @@ def add_logits(pooled: PooledMetrics, logits: Array, labels: Array) -> None:
     counted = labels.reshape(logits.shape[:-1]) >= 0
     logits, labels = logits[counted].astype(np.float64), labels[labels >= 0]
     pooled.add_classes(labels, logits.argmax(axis=-1), logits.shape[-1])
+    pooled.add_class_logits(labels, logits)
     if "perplexity" in pooled.names:
         own = logits[np.arange(len(labels)), labels.astype(np.int64)]
         pooled.add_cross_entropy(float((np.logaddexp.reduce(logits, axis=-1) - own).sum()), len(labels))

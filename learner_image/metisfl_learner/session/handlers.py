@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeAlias, TypeVar
 
 from metisfl.logs import ContextLogger
+from metisfl.pooled_metrics import AUC
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.connection.reused_memory import ReusedMemory
@@ -169,6 +170,11 @@ class TaskHandlers:
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         if not self._share_sums:
             del evaluation.sums[:]
+        if running.prepared.encoder.transport.masked and any(each.name == AUC for each in evaluation.sums):
+            message = (
+                "the histograms behind the pooled metric auc are not masked, and nearly list a small site's labels"
+            )
+            running.prepared.context.warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
         running.on_evaluation(evaluation)
         return evaluation
 

@@ -11,6 +11,7 @@ import httpx
 import numpy as np
 import pandas as pd
 import pytest
+from sklearn.metrics import roc_auc_score
 
 from metisfl import read_model
 from metisfl.wire.sums import Summands
@@ -19,6 +20,7 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import FatalError
+from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.site_rows import SiteRows
@@ -61,7 +63,9 @@ def site(number):
             return TrainingResult({"w": step(weights["w"], self.x, self.y)}, len(self.y))
 
         def evaluate(self, weights):
-            return Evaluation(len(self.y), {"age": self.x[:, 0].mean(dtype=np.float64)})
+            pooled = PooledMetrics(self.context.parameters.get("pooled", "").split())
+            pooled.add_logits(self.y, self.x @ weights["w"])
+            return Evaluation(len(self.y), {"age": self.x[:, 0].mean(dtype=np.float64)}, sums=pooled.sums)
 
     return Site
 
@@ -112,16 +116,19 @@ def short_grace(monkeypatch):
 
 @pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
 async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spec):
-    async with federation_of(tmp_path, 3, TABLE, **spec) as (start, get):
+    learner = {"entrypoint": "any:Class", "parameters": {"pooled": "auc"}}
+    async with federation_of(tmp_path, 3, TABLE, learner=learner, **spec) as (start, get):
         await asyncio.gather(*map(start, range(3)))
         assert_statistics(await get("statistics"), range(3))
-        assert (await get("federation"))["warnings"] == []
+        status = await get("federation")
+    assert {warning["reason"] for warning in status["warnings"]} == ({"ScoresNotMasked"} if spec else set())
     everything = pd.concat(map(frame, range(3)))
     numbers = everything[["age", "dose"]]
     x = ((numbers - numbers.mean()) / numbers.std(ddof=0)).fillna(0).to_numpy()
     file, y = tmp_path / "state/models/v000002.safetensors", everything["ill"].to_numpy()
     np.testing.assert_allclose(read_inputs(file, numbers), x, atol=1e-6)
     np.testing.assert_allclose(read_model(file)["w"], step(step(np.zeros(2), x, y), x, y), atol=1e-6)
+    assert status["rocCurves"][0]["auc"] == pytest.approx(roc_auc_score(y, x @ read_model(file)["w"]), abs=1e-3)
     assert read_model(file).input_names.names("columns") == ("age", "dose")
     with closing(sqlite3.connect(tmp_path / "state/history.sqlite")) as history:
         assert history.execute("SELECT * FROM sums").fetchall() == []

@@ -5,6 +5,7 @@ import { find, setText, show } from "./elements.js";
 import { LearnersSection } from "./learners.js";
 import { MetricsSection } from "./metrics.js";
 import { ModelsSection } from "./models.js";
+import { RocSection } from "./roc.js";
 import { RoundsSection } from "./rounds.js";
 import { SitesSection } from "./sites.js";
 import { StatisticsSection } from "./statistics.js";
@@ -29,7 +30,7 @@ class SettingsSection {
  * changes once a second. There is always a federation.
  */
 const SECTIONS = [
-  WarningsSection, MetricsSection, ConfusionSection, SitesSection, StatisticsSection,
+  WarningsSection, MetricsSection, ConfusionSection, RocSection, SitesSection, StatisticsSection,
   TimelineSection, LearnersSection, ModelsSection,
   RoundsSection, SettingsSection,
 ];

@@ -36,6 +36,7 @@ class Pooling:
                 pooled.add_values(targets, outputs)
             elif outputs.size == targets.size == len(targets):
                 pooled.add_decisions(targets, outputs > 0)
+                pooled.add_logits(targets, outputs)
             else:
                 add_logits(pooled, outputs, targets)
         return pooled.sums

@@ -42,6 +42,8 @@ def _add_classes(pooled: PooledMetrics, model: keras.Model, outputs: Array, targ
     if loss.startswith(("binary", "bce")):
         decisions = (outputs > (0.0 if logits else 0.5)).reshape(-1, outputs.shape[-1] if outputs.ndim > 1 else 1)
         pooled.add_decisions(targets.reshape(decisions.shape), decisions)
+        add_scores = pooled.add_logits if logits else pooled.add_probabilities
+        add_scores(targets.reshape(decisions.shape), outputs.reshape(decisions.shape))
     elif "categorical" in loss:
         if not loss.startswith("sparse"):
             if not (targets.max(axis=-1) == 1).all():

@@ -13,6 +13,7 @@ from sklearn.base import is_classifier, is_clusterer, is_regressor
 from sklearn.metrics import log_loss, mean_squared_error
 from sklearn.neural_network import MLPClassifier
 
+from metisfl.pooled_metrics import AUC
 from metisfl.wire.input_names import COLUMNS, InputNames
 from metisfl.wire.model_files import check_input_names
 from metisfl_learner.adapters.columns import columns_of
@@ -142,9 +143,16 @@ class SklearnLearner(Learner):
             pooled.add_values(y, estimator.predict(x))
         elif pooled.needs_classes and self._multi_label:
             pooled.add_decisions(y, estimator.predict(x))
+            if AUC in pooled.names:
+                pooled.add_probabilities(y, estimator.predict_proba(x))
         elif pooled.needs_classes and self._classes is not None:
             targets, predicted = (np.searchsorted(self._classes, each) for each in (y, estimator.predict(x)))
             pooled.add_classes(targets, predicted, len(self._classes))
+            if AUC in pooled.names and len(self._classes) == 2 and hasattr(estimator, "decision_function"):
+                pooled.add_logits(targets, estimator.decision_function(x))  # Probabilities would round to 1.
+            elif AUC in pooled.names and hasattr(estimator, "predict_proba"):
+                with np.errstate(divide="ignore"):
+                    pooled.add_class_logits(targets, np.log(estimator.predict_proba(x)))
         return pooled.sums
 
     def _fit(self, estimator: Any, x: Any, y: Any, task: TrainingTask, weight: float) -> int:

@@ -8,6 +8,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
+from metisfl.pooled_metrics import AUC
 from metisfl_learner.adapters.torch.classification import THRESHOLDS
 from metisfl_learner.adapters.torch.losses import Loss
 from metisfl_learner.pooling import PooledMetrics
@@ -22,7 +23,8 @@ def add_predicted_classes(pooled: PooledMetrics, loss: Loss, scores: Any, target
         return
     elif call.function in THRESHOLDS:
         if call.options.get("weight") is None:  # weights may mask some of the targets
-            add_decisions(pooled, call.scores > THRESHOLDS[call.function], call.targets)
+            are_logits = THRESHOLDS[call.function] == 0
+            add_decisions(pooled, call.scores if are_logits else call.scores.double().logit(), call.targets)
     elif not call.targets.is_floating_point():
         add_labels(pooled, call.scores.movedim(1, -1), call.targets, call.ignored_label)
     elif (call.targets.amax(dim=1) == 1).all():
@@ -35,13 +37,16 @@ def add_labels(pooled: PooledMetrics, scores: Tensor, labels: Tensor, ignored: i
     """`scores`: with the classes on the last axis."""
     counted = (labels >= 0) & (labels.long() != ignored)
     pooled.add_classes(_array(labels[counted]), _array(scores.argmax(dim=-1)[counted]), scores.shape[-1])
+    if AUC in pooled.names:
+        pooled.add_class_logits(_array(labels[counted]), _array(scores[counted]))
 
 
-def add_decisions(pooled: PooledMetrics, predicted: Tensor, targets: Tensor) -> None:
+def add_decisions(pooled: PooledMetrics, logits: Tensor, targets: Tensor) -> None:
     """Labels are on axis 1. Further axes, such as those of pixels, count as examples."""
     if targets.ndim > 2:
-        predicted, targets = (each.movedim(1, -1).flatten(0, -2) for each in (predicted, targets))
-    pooled.add_decisions(_array(targets), _array(predicted))
+        logits, targets = (each.movedim(1, -1).flatten(0, -2) for each in (logits, targets))
+    pooled.add_decisions(_array(targets), _array(logits > 0))
+    pooled.add_logits(_array(targets), _array(logits))
 
 
 def add_values(pooled: PooledMetrics, outputs: Any, targets: Any) -> None:

@@ -90,7 +90,7 @@ class TransformersLearner(TorchLearner):
             case "tokens":
                 pooling.add_labels(pooled, scores, targets, IGNORED)
             case "labels":
-                pooling.add_decisions(pooled, scores > 0, targets)
+                pooling.add_decisions(pooled, scores, targets)
             case _:
                 super()._pool_classes(pooled, loss, scores, targets)
 

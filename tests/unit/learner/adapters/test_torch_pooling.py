@@ -31,6 +31,15 @@ def test_classes(evaluate, targets):
     assert found == {"f1": pytest.approx(oracle.f1_score(LABELS, outputs.argmax(1), average="macro"))}
 
 
+def test_the_auc_of_classes_of_two_classes_and_of_labels(evaluate):
+    outputs, found = evaluate(3, LABELS, functional.cross_entropy, "auc")
+    assert found["auc"] == pytest.approx(oracle.roc_auc_score(LABELS, outputs.softmax(1), multi_class="ovr"), abs=0.02)
+    outputs, found = evaluate(2, LABELS % 2, functional.cross_entropy, "auc")
+    assert found["auc"] == pytest.approx(oracle.roc_auc_score(LABELS % 2, outputs.softmax(1)[:, 1]), abs=0.02)
+    outputs, found = evaluate(3, ONE_HOT, functional.binary_cross_entropy_with_logits, "auc")
+    assert found["auc"] == pytest.approx(oracle.roc_auc_score(ONE_HOT, outputs), abs=0.02)
+
+
 def test_ignored_labels_do_not_count_and_smoothing_does_not_change_the_perplexity(evaluate):
     loss, kept = nn.CrossEntropyLoss(ignore_index=2, label_smoothing=0.3), LABELS != 2
     outputs, found = evaluate(3, LABELS, loss, "recall", "perplexity")

@@ -1,0 +1,51 @@
+"""The ROC curve and its area, from histograms of the scores of negative and of positive examples. Pure.
+
+Histograms of different sites can be added, whereas a mean of their AUCs ignores how examples of different sites rank.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+BINS = 1024
+
+_LARGEST_LOGIT = 1e6
+"""Linear models that are trained with large steps have logits in the thousands."""
+
+
+def histograms_of(targets: NDArray[np.int64], logits: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Shape (2 · BINS,): the counts of the targets that are 0, and then of those that are 1. NaN if a logit is."""
+    if np.isnan(logits).any():
+        return np.full(2 * BINS, np.nan)
+    positions = (_compressed(logits) / _compressed(_LARGEST_LOGIT) + 1) * (BINS / 2)
+    bins = np.clip(positions, 0, BINS - 1).astype(np.int64)
+    return np.bincount(targets * BINS + bins, minlength=2 * BINS).astype(np.float64)
+
+
+def area(histograms: NDArray[np.float64]) -> float:
+    """The mean AUC of the columns that have both kinds of examples; NaN if there is none. `histograms`: shape
+    (2 · BINS, columns). Pairs within one bin count half."""
+    negative, positive = np.split(histograms, 2)
+    pairs = negative.sum(axis=0) * positive.sum(axis=0)
+    ordered = (positive * (negative.cumsum(axis=0) - negative / 2)).sum(axis=0)
+    return float((ordered[pairs > 0] / pairs[pairs > 0]).mean()) if (pairs > 0).any() else float("nan")
+
+
+def curve(histograms: NDArray[np.float64], points: int = 101) -> NDArray[Any] | None:
+    """The true positive rate at evenly spaced false positive rates from 0 to 1, averaged over the same columns; None
+    if there is none."""
+    negative, positive = (np.cumsum(np.pad(each[::-1], ((1, 0), (0, 0))), axis=0) for each in np.split(histograms, 2))
+    rates = [
+        np.interp(np.linspace(0, 1, points), false / false[-1], true / true[-1])
+        for false, true in zip(negative.T, positive.T, strict=True)
+        if false[-1] and true[-1]
+    ]
+    return np.asarray(np.mean(rates, axis=0)) if rates else None
+
+
+def _compressed(logits: Any) -> Any:
+    """The scale on which bins are evenly spaced. They are 0.013 wide near 0, and 0.07 at logits of ±5."""
+    return np.arcsinh(np.arcsinh(logits / 2))
