@@ -123,7 +123,7 @@ _CONFLICTS = (
         | _other_than("weighting", "TrainingExamples")
         | _one_of("baseline", "yes"),
     ),
-    (_one_of("noise", "yes"), _one_of("baseline", "yes")),
+    (_one_of("noise", "yes"), _one_of("baseline", "yes") | _one_of("table", "yes")),
     (_one_of("aggregator", "spec"), _one_of("masks", "identities")),
 )
 

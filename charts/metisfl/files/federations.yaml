@@ -2173,6 +2173,10 @@ spec:
             - learnerGroups
             type: object
             x-kubernetes-validations:
+            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.table) || self.table.statistics
+                == ''Disabled'''
+              message: 'privacy.differentialPrivacy requires table.statistics Disabled: statistics are exact, and have no
+                noise; declare min and max, and set table.scaling to Range'
             - rule: '!(has(self.evaluation) && has(self.evaluation.best)) || self.evaluation.best.source != ''Evaluators''
                 || self.learnerGroups.exists(g, has(g.role) && g.role == ''Evaluator'')'
               message: source Evaluators in evaluation.best requires a learner group with role Evaluator

@@ -145,6 +145,10 @@ def _has_bounds(table: Json) -> bool:
     return all("min" in column and "max" in column for column in numbers)
 
 
+def _collects_statistics(spec: Json) -> bool:
+    return "table" in spec and spec["table"]["statistics"] != StatisticsMode.DISABLED
+
+
 CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec", "table"),
@@ -164,6 +168,14 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         message="scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None",
         holds=lambda table: table["scaling"] != Scaling.STANDARD or table["statistics"] != StatisticsMode.DISABLED,
         cel="self.scaling != 'Standard' || self.statistics != 'Disabled'",
+    ),
+    Constraint(
+        path=("spec",),
+        message="privacy.differentialPrivacy requires table.statistics Disabled: statistics are exact, and have no "
+        "noise; declare min and max, and set table.scaling to Range",
+        holds=lambda spec: "differentialPrivacy" not in spec.get("privacy", {}) or not _collects_statistics(spec),
+        cel="!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.table) || "
+        "self.table.statistics == 'Disabled'",
     ),
     Constraint(
         path=("spec", "table"),

@@ -92,8 +92,10 @@ class SitePolicy:
         if self.rules is not None and not prepared.context.evaluator:
             self.rules.check_examples(prepared.description.train_examples)
 
-    def begin_statistics(self, rows: int | None) -> None:
-        """Raises PolicyError if statistics of so many rows must not be sent."""
+    def begin_statistics(self, terms: Terms, rows: int | None) -> None:
+        """Raises FatalError if statistics of so many rows must not be sent."""
+        if terms.differential_privacy is not None:
+            raise FatalError(ExitCode.REFUSED, "the federation has differential privacy, and asks for exact statistics")
         if self.rules is not None:
             self.rules.check_statistics(rows)
 

@@ -183,7 +183,7 @@ class Session:
         terms = self._terms
         assert terms is not None
         if not terms.evaluator:
-            self._policy.begin_statistics(contribution.rows)
+            self._policy.begin_statistics(terms, contribution.rows)
         sums = SumsSession(
             None if terms.evaluator else contribution,
             self._policy.protection(terms, 1, self._log, lambda *_, **__: None),

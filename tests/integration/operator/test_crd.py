@@ -84,6 +84,7 @@ def central(**spec: Any) -> dict[str, Any]:
 
 
 VALID = {
+    "a table with noise": private(table=table(statistics="Disabled", scaling="Range")["spec"]["table"]),
     "differential privacy for learners": central(),
     "differential privacy": private(),
     "differential privacy without rounds": private({"noiseMultiplier": "1"}, protocol={"type": "Asynchronous"}),
@@ -371,6 +372,7 @@ INVALID = {
 
 # Rules across fields, which API servers judge from 1.25 on.
 INVALID_BY_RULE = {
+    "a table with noise and statistics": private(table=table()["spec"]["table"]),
     "differential privacy for learners with a public selection": central(selection={}),
     "differential privacy for learners with weights": central(aggregation={}),
     "differential privacy for learners with spare ones": central(protocol={"synchronous": {"overSelect": 1}}),

@@ -6,6 +6,7 @@ import asyncio
 import sqlite3
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
+from unittest.mock import Mock
 
 import httpx
 import numpy as np
@@ -14,6 +15,7 @@ import pytest
 from sklearn.metrics import roc_auc_score
 
 from metisfl import read_model
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.sums import Summands
 from metisfl_controller.conductor.sums.attempt import MaskedAttempt
 from metisfl_controller.rounds.plan import Plan
@@ -21,6 +23,7 @@ from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import FatalError
 from metisfl_learner.pooling import PooledMetrics
+from metisfl_learner.privacy.policy import SitePolicy
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.site_rows import SiteRows
@@ -227,6 +230,11 @@ async def test_a_site_policy_refuses_statistics_and_the_ledger_lists_them(tmp_pa
         await start(1, policy=policy(tmp_path / "agreeing"))
         assert_statistics(await get("statistics"), [1])
     assert [len(entries(tmp_path / name, "statistics")) for name in ("refusing", "agreeing")] == [0, 2]
+
+
+def test_a_learner_with_differential_privacy_sends_no_statistics():
+    with pytest.raises(FatalError, match="asks for exact statistics"):
+        SitePolicy().begin_statistics(Mock(differential_privacy=pb.DifferentialPrivacy(epsilon=1)), 100)
 
 
 async def test_a_learner_that_ignores_the_table_is_refused(tmp_path):

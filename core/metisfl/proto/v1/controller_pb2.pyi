@@ -44,7 +44,7 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     CAPABILITY_PRIVATE_TRAINING: _Capability.ValueType  # 30
     """JoinResponse.differential_privacy."""
     CAPABILITY_TABLES: _Capability.ValueType  # 8
-    """JoinResponse.table."""
+    """JoinResponse.table, and the call Sums."""
 
 class Capability(_Capability, metaclass=_CapabilityEnumTypeWrapper):
     """Optional features, which `metisfl/wire/capabilities.py` describes. A peer that does not list a feature does not
@@ -67,7 +67,7 @@ CAPABILITY_ATTACHMENTS: Capability.ValueType  # 6
 CAPABILITY_PRIVATE_TRAINING: Capability.ValueType  # 30
 """JoinResponse.differential_privacy."""
 CAPABILITY_TABLES: Capability.ValueType  # 8
-"""JoinResponse.table."""
+"""JoinResponse.table, and the call Sums."""
 Global___Capability: _TypeAlias = Capability  # noqa: Y015
 
 class _Activity:
@@ -354,6 +354,7 @@ class JoinResponse(_message.Message):
     GROUP_SETTINGS_FIELD_NUMBER: _builtins.int
     DIFFERENTIAL_PRIVACY_FIELD_NUMBER: _builtins.int
     TABLE_FIELD_NUMBER: _builtins.int
+    STATISTICS_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
     federation: _builtins.str
@@ -383,6 +384,8 @@ class JoinResponse(_message.Message):
     """
     table: _builtins.str
     """spec.table as JSON; empty if it is not set."""
+    statistics: _builtins.str
+    """The statistics of the table as JSON (metisfl.api.statistics); empty if there are none, or not yet."""
     @_builtins.property
     def lease(self) -> Global___Lease: ...
     @_builtins.property
@@ -431,10 +434,11 @@ class JoinResponse(_message.Message):
         group_settings: _builtins.str = ...,
         differential_privacy: Global___DifferentialPrivacy | None = ...,
         table: _builtins.str = ...,
+        statistics: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "secure_aggregation", b"secure_aggregation", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "all_trainable", b"all_trainable", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "secure_aggregation", b"secure_aggregation", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "updates", b"updates"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
@@ -1551,6 +1555,107 @@ class UploadResponse(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType_reply) -> _WhichOneofReturnType_reply | None: ...
 
 Global___UploadResponse: _TypeAlias = UploadResponse  # noqa: Y015
+
+@_typing.final
+class SumTask(_message.Message):
+    """A step of a sum. The learner replies to `question` and `masking`, with the same task_id."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    QUESTION_FIELD_NUMBER: _builtins.int
+    MASKING_FIELD_NUMBER: _builtins.int
+    WAIT_FIELD_NUMBER: _builtins.int
+    END_FIELD_NUMBER: _builtins.int
+    task_id: _builtins.str
+    question: _builtins.str
+    """What to add up, as JSON (metisfl.tables.questions). The reply has the values or, with masks, the keys."""
+    wait: _builtins.str
+    """What the controller is waiting for."""
+    @_builtins.property
+    def masking(self) -> Global___MaskingStep:
+        """The reply to the shares has the masked values."""
+
+    @_builtins.property
+    def end(self) -> Global___SumsEnd: ...
+    def __init__(
+        self,
+        *,
+        task_id: _builtins.str = ...,
+        question: _builtins.str = ...,
+        masking: Global___MaskingStep | None = ...,
+        wait: _builtins.str = ...,
+        end: Global___SumsEnd | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "masking", b"masking", "question", b"question", "step", b"step", "wait", b"wait"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "masking", b"masking", "question", b"question", "step", b"step", "task_id", b"task_id", "wait", b"wait"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["question", "masking", "wait", "end"]  # noqa: Y015
+    _WhichOneofArgType_step: _TypeAlias = _typing.Literal["step", b"step"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_step) -> _WhichOneofReturnType_step | None: ...
+
+Global___SumTask: _TypeAlias = SumTask  # noqa: Y015
+
+@_typing.final
+class SumsEnd(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STOP_FIELD_NUMBER: _builtins.int
+    STATISTICS_FIELD_NUMBER: _builtins.int
+    stop: _builtins.str
+    """Set if the federation has ended, as the reason of a STOP task."""
+    statistics: _builtins.str
+    """With `stop`: as in JoinResponse."""
+    def __init__(
+        self,
+        *,
+        stop: _builtins.str = ...,
+        statistics: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["statistics", b"statistics", "stop", b"stop"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SumsEnd: _TypeAlias = SumsEnd  # noqa: Y015
+
+@_typing.final
+class SumMessage(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEASE_ID_FIELD_NUMBER: _builtins.int
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    VALUES_FIELD_NUMBER: _builtins.int
+    MASKING_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
+    lease_id: _builtins.str
+    task_id: _builtins.str
+    values: _builtins.bytes
+    """32-bit words, little-endian (metisfl.wire.sums)."""
+    failure: _builtins.str
+    """Why the learner does not contribute."""
+    @_builtins.property
+    def masking(self) -> Global___MaskingReply: ...
+    def __init__(
+        self,
+        *,
+        lease_id: _builtins.str = ...,
+        task_id: _builtins.str = ...,
+        values: _builtins.bytes = ...,
+        masking: Global___MaskingReply | None = ...,
+        failure: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "masking", b"masking", "reply", b"reply", "values", b"values"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType_reply: _TypeAlias = _typing.Literal["values", "masking", "failure"]  # noqa: Y015
+    _WhichOneofArgType_reply: _TypeAlias = _typing.Literal["reply", b"reply"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType_reply) -> _WhichOneofReturnType_reply | None: ...
+
+Global___SumMessage: _TypeAlias = SumMessage  # noqa: Y015
 
 @_typing.final
 class LeaveRequest(_message.Message):
