@@ -63,6 +63,8 @@ class PooledMetrics:
     def add_decisions(self, targets: Any, predicted: Any) -> None:
         """The same for yes-or-no decisions, 0 or 1, of shape (examples,) or, with several labels, (examples, labels).
         Several labels have no confusion matrix."""
+        if np.ndim(predicted) > 2:
+            raise ValueError(f"decisions have shape {np.shape(predicted)}; reshape them to (examples, labels)")
         targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
         if targets.shape[1] == 1:
             self.add_classes(targets, predicted, 2)

@@ -333,7 +333,7 @@ def test_metric_for_each_example_is_refused(make_context: Context) -> None:
 def test_pooled_metrics_of_logits(make_context: Context, width: int) -> None:
     labels, kernel = Y if width == 3 else Y % 2, np.linspace(-1, 1, 4 * width, dtype=np.float32).reshape(4, width) ** 3
     names, data = ["f1", "perplexity"][:width], (X, labels)
-    options = {"pooled_metrics": names, "predict": lambda params, x, y: (x @ params["w"], y)}
+    options = {"pooled_metrics": names, "predict": lambda p, x, y: (x @ p["w"] if width > 1 else x @ p["w"] > 0, y)}
     learner = JaxLearner(make_context(), {"w": kernel}, lambda p, x, y: p["w"].sum(), optax.sgd, data, data, **options)
     learner.check_one_batch()
     logits = X @ kernel

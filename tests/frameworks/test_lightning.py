@@ -11,6 +11,7 @@ from torch.nn.functional import cross_entropy
 from torch.optim import SGD, Adam, lr_scheduler
 from torch.utils.data import DataLoader, TensorDataset
 
+from metisfl.pooled_metrics import values_of
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.lightning import LightningLearner
 from metisfl_learner.adapters.torch import TorchLearner
@@ -218,3 +219,21 @@ def test_control_variates_need_the_tasks_learning_rate():
 def test_torch_learner_warns_that_it_ignores_the_hooks():
     learner = TorchLearner(context(), Plain(), DATA, DATA)
     assert "LightningLearner" in learner.context.warnings.messages["LightningHooksIgnored"]
+
+
+class WithOutputs(Plain):
+    def validation_step(self, batch, index):
+        return {"outputs": self(batch[0]), "targets": batch[1]}
+
+
+def test_pooled_metrics_are_those_of_all_batches():
+    module = WithOutputs()
+    learner = LightningLearner(context(), module, LOADER, LOADER, pooled_metrics=["f1"])
+    sums = learner.evaluate(learner.initial_weights()).sums
+    assert values_of(sums) == pytest.approx({"f1": f1_score(LABELS, module(INPUTS).argmax(1), average="macro")})
+
+
+def test_pooled_metrics_need_the_outputs_of_validation_step():
+    learner = LightningLearner(context(), Plain(), LOADER, LOADER, pooled_metrics=["f1"])
+    with pytest.raises(ValueError, match="must return"):
+        learner.evaluate(learner.initial_weights())

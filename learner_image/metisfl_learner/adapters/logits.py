@@ -1,4 +1,4 @@
-"""Adds a classifier's logits, as NumPy arrays, to the sums of pooled metrics."""
+"""Adds a model's outputs, as NumPy arrays, to the sums of pooled metrics."""
 
 from __future__ import annotations
 
@@ -6,6 +6,26 @@ import numpy as np
 
 from metisfl_learner.learner import Array
 from metisfl_learner.pooling import PooledMetrics
+
+
+def add_outputs(pooled: PooledMetrics, outputs: Array, targets: Array) -> None:
+    """For outputs whose loss is not known: values, boolean decisions, or logits as in `add_logits`. Raises
+    ValueError."""
+    are_decisions = outputs.dtype == np.bool_
+    outputs, targets = outputs.astype(np.float64), targets.astype(np.float64)
+    if pooled.needs_values:
+        pooled.add_values(targets, outputs)
+    elif are_decisions:
+        pooled.add_decisions(targets, outputs)
+    elif outputs.size == targets.size:
+        raise ValueError(
+            "one output for each target may be a logit or a probability: return boolean decisions such as logits > 0, "
+            "or a logit for each class. For a single logit z, which auc needs, these are the columns 0 and z"
+        )
+    elif "perplexity" in pooled.names and (outputs >= 0).all() and np.allclose(outputs.sum(axis=-1), 1):
+        raise ValueError("perplexity needs logits, and these outputs are probabilities: return their logarithms")
+    else:
+        add_logits(pooled, outputs, targets)
 
 
 def add_logits(pooled: PooledMetrics, logits: Array, labels: Array) -> None:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import numpy as np
 from numpy.typing import NDArray
 
 from metisfl_learner.adapters.common import class_labels
+from metisfl_learner.adapters.logits import add_outputs
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -19,6 +20,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.pooling import PooledMetrics
 
 Examples = tuple[Array, Array]
 """Inputs and targets, of the same length along their first axis."""
@@ -28,14 +30,31 @@ class NumpyLearner(Learner):
     """Give it the initial weights and the data, and define `gradient` and `measure`; the loop is here, FedProx's term
     and SCAFFOLD's correction included.
 
-    `train` and `test` are (inputs, targets); `test` may have length 0. Raises ValueError when inputs and targets differ
-    in length or there is nothing to train on.
+    `train` and `test` are (inputs, targets); `test` may have length 0.
+
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
+    need `predict(weights, inputs)`, which returns values, boolean decisions, or a logit for each class.
+
+    Raises ValueError when inputs and targets differ in length or there is nothing to train on.
     """
 
     supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
 
-    def __init__(self, context: LearnerContext, weights: Weights, train: Examples, test: Examples) -> None:
+    def __init__(
+        self,
+        context: LearnerContext,
+        weights: Weights,
+        train: Examples,
+        test: Examples,
+        *,
+        pooled_metrics: Iterable[str] = (),
+        predict: Callable[[Weights, Array], Array] | None = None,
+    ) -> None:
         super().__init__(context)
+        self._pooled_metrics = PooledMetrics(pooled_metrics).names
+        self._pooled_outputs = predict if self._pooled_metrics else None
+        if self._pooled_metrics and predict is None:
+            raise ValueError("pooled_metrics needs predict(weights, inputs), which returns the model's outputs")
         self._weights = weights
         self._train = train
         self._test = test
@@ -73,7 +92,10 @@ class NumpyLearner(Learner):
 
     def evaluate(self, weights: Weights) -> Evaluation:
         inputs, targets = self._test
-        return Evaluation(examples=self.test_examples, metrics=self.measure(weights, inputs, targets))
+        pooled = PooledMetrics(self._pooled_metrics)
+        if self._pooled_outputs is not None:
+            add_outputs(pooled, np.asarray(self._pooled_outputs(weights, inputs)), np.asarray(targets))
+        return Evaluation(self.test_examples, self.measure(weights, inputs, targets), sums=pooled.sums)
 
 
 def _step(learning_rate: float, gradient: Array, like: Array) -> NDArray[np.generic]:

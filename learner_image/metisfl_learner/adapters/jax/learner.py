@@ -40,8 +40,8 @@ class JaxLearner(Learner):
     something else, such as tokens, it returns a pair of the mean and their number.
 
     `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
-    need `predict`, which gets the arguments of `metrics` and returns the outputs and the targets: values, or logits and
-    the numbers of the classes.
+    need `predict`, which gets the arguments of `metrics` and returns the outputs and the targets: values, boolean
+    decisions, or logits and the numbers of the classes.
 
     Models with running statistics or random keys give these as `state`. Then it is `loss(params, state, *batch)`, which
     returns the loss and the next state, and `metrics(params, state, *batch)`. Keys are not sent, and each task and each

@@ -11,7 +11,7 @@ import numpy as np
 from metisfl_learner.adapters.jax.examples import Examples
 from metisfl_learner.adapters.jax.loss import arguments
 from metisfl_learner.adapters.jax.weights import Tree
-from metisfl_learner.adapters.logits import add_logits
+from metisfl_learner.adapters.logits import add_outputs
 from metisfl_learner.pooling import PooledMetrics
 
 
@@ -29,14 +29,6 @@ class Pooling:
         if self._predict is None:
             return {}
         for batch in batches:
-            outputs, targets = (
-                np.asarray(each, np.float64) for each in self._predict(*arguments(params, state, batch))
-            )
-            if pooled.needs_values:
-                pooled.add_values(targets, outputs)
-            elif outputs.size == targets.size == len(targets):
-                pooled.add_decisions(targets, outputs > 0)
-                pooled.add_logits(targets, outputs)
-            else:
-                add_logits(pooled, outputs, targets)
+            outputs, targets = self._predict(*arguments(params, state, batch))
+            add_outputs(pooled, np.asarray(outputs), np.asarray(targets))
         return pooled.sums

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -13,6 +13,7 @@ import torch
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.lightning.data import Epochs, examples_of, held_out, overrides, set_up_once
 from metisfl_learner.adapters.lightning.fitting import Fitting
+from metisfl_learner.adapters.lightning.pooling import pooling_hooks
 from metisfl_learner.adapters.lightning.progress import KeptProgress
 from metisfl_learner.adapters.lightning.trainers import Trainers
 from metisfl_learner.adapters.torch.batch_norm import normalises_batches
@@ -21,6 +22,7 @@ from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
 from metisfl_learner.adapters.torch.sending import Send
 from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.pooling import PooledMetrics
 
 _BATCH_WITHOUT_TRAINING = 8
 """The batch size for held-out data without a DataLoader, until a training task has set one."""
@@ -40,6 +42,8 @@ class LightningLearner(ModuleLearner):
     - `train`, `test`, `collate`, `send`: as in TorchLearner. By default, the data are train_dataloader() and
       val_dataloader() of `datamodule`, or else of the model.
     - `keep_optimizer`: each task's optimisers begin with the state of the last ones, such as Adam's moments.
+    - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
+      validation_step() then returns {"outputs": …, "targets": …}, with values, boolean decisions or logits as outputs.
     - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
       max_steps are totals of all rounds.
 
@@ -57,12 +61,14 @@ class LightningLearner(ModuleLearner):
         *,
         datamodule: Any = None,
         keep_optimizer: bool = True,
+        pooled_metrics: Iterable[str] = (),
         collate: Collate | None = None,
         send: Send = "all",
         **trainer_options: Any,
     ) -> None:
         if hasattr(train, "train_dataloader"):  # Trainer.fit takes a data module in this position too
             train, datamodule = None, train
+        self._pooled_metrics = PooledMetrics(pooled_metrics).names
         self._trainers = Trainers(model, datamodule, trainer_options)
         self._device = move_to_device(context, model)
         sources = [model] if datamodule is None else [datamodule, model]
@@ -116,12 +122,13 @@ class LightningLearner(ModuleLearner):
         )
 
     def evaluate(self, weights: Weights) -> Evaluation:
-        with self._during_evaluation(weights), self._trainers.new(self._device) as trainer:
+        pooled = PooledMetrics(self._pooled_metrics)
+        with self._during_evaluation(weights), self._trainers.new(self._device, **pooling_hooks(pooled)) as trainer:
             self._progress.restore_counters(trainer)
             (logged,) = trainer.validate(self.model, self._held_out(), verbose=False)
-        if not logged:
+        if not logged and not pooled.names:
             self.context.warn("NoMetricsLogged", "validation_step() logs no metrics: call self.log('val_loss', loss)")
-        return Evaluation(self.test_examples, _without_prefix(metric_names(logged)))
+        return Evaluation(self.test_examples, _without_prefix(metric_names(logged)), sums=pooled.sums)
 
     def _epochs(self, batches: Iterator[Any], task: TrainingTask) -> Epochs:
         an_epoch, size = self._train.an_epoch(task), self._train.size(task)

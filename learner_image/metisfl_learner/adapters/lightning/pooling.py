@@ -1,0 +1,29 @@
+"""Pooled metrics from what validation_step() returns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import torch
+
+from metisfl_learner.adapters.logits import add_outputs
+from metisfl_learner.learner import Array
+from metisfl_learner.pooling import PooledMetrics
+
+
+def pooling_hooks(pooled: PooledMetrics) -> dict[str, Callable[..., None]]:
+    """Hooks of a callback that add each batch to `pooled`. They raise ValueError."""
+
+    def add(trainer: Any, module: Any, returned: Any, *batch: Any) -> None:
+        if not (isinstance(returned, Mapping) and {"outputs", "targets"} <= returned.keys()):
+            raise ValueError('for pooled_metrics, validation_step() must return {"outputs": …, "targets": …}')
+        add_outputs(pooled, _array(returned["outputs"]), _array(returned["targets"]))
+
+    return {"on_validation_batch_end": add} if pooled.names else {}
+
+
+def _array(values: Any) -> Array:
+    """NumPy has no bfloat16."""
+    tensor = torch.as_tensor(values).detach().cpu()
+    return (tensor.double() if tensor.is_floating_point() else tensor).numpy()
