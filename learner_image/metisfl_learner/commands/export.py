@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
 
 import click
 
 from metisfl.cli.extras import require
 from metisfl.cli.parameters import parameters_option
+
+if TYPE_CHECKING:
+    from metisfl_learner.commands.learners import LocalLearner
 
 
 @click.command(short_help="Convert a trained model to the format of its framework.")
@@ -60,11 +64,13 @@ def export(
     try:
         if output.exists() and any(output.iterdir()):
             raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
-        trained = read_model(RunFolder(model).model if model.is_dir() else model)
+        model = RunFolder(model).model if model.is_dir() else model
+        trained = read_model(model)
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    _warn_of_other_parameters(chosen, parameters, RunFolder(model.parent).summary)
     click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.name}", err=True)
     try:
         output.mkdir(parents=True, exist_ok=True)
@@ -77,3 +83,23 @@ def export(
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     for written in sorted(filter(Path.is_file, output.rglob("*"))):
         click.echo(f"{written}: {size(written.stat().st_size)}")
+
+
+def _warn_of_other_parameters(chosen: LocalLearner, given: dict[str, str], summary: Path) -> None:
+    """A parameter such as LoRA's alpha changes a model's predictions, but not the names and shapes of its tensors."""
+    from metisfl.local.results.record import RecordError, read_record
+    from metisfl_learner.commands.learners import learners_of
+
+    try:
+        federation = read_record(summary).federation
+    except RecordError:  # the model is not in the folder of a run
+        return
+    of_run = next((each.parameters for each in learners_of(federation) if each.name == chosen.name), None)
+    of_run = federation.spec.learner.parameters if of_run is None else of_run
+    names = sorted({name for name, _ in of_run.items() ^ chosen.parameters.items()} - given.keys())
+    if names:
+        click.echo(
+            f"warning: the run had other values of the parameters {', '.join(names)}; if the model depends on them, "
+            "export it again with -p NAME=VALUE",
+            err=True,
+        )

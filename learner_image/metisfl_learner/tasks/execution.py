@@ -255,16 +255,20 @@ def initialise(prepared: PreparedLearner, task: pb.Task) -> Result:
 
 def load_frozen(prepared: PreparedLearner, file: BinaryIO) -> None:
     """Give the learner the federation's frozen tensors. Raises LearnerError."""
-    weights = mapped(file)
-    ties = prepared.description.unsent.tied_to(weights)
-    weights |= {name: weights[same_as] for name, same_as in ties.items()}
+    _load_frozen(prepared, mapped(file))
+
+
+def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
+    ties = prepared.description.unsent.tied_to(untied)
+    weights = {**untied, **{name: untied[same_as] for name, same_as in ties.items()}}
     _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(weights))
 
 
 def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights, folder: Path, *, merge: bool) -> None:
-    """Let the learner write a trained model. Raises LearnerError."""
-    if frozen_weights:
-        _call("load_frozen_weights()", lambda: prepared.learner.load_frozen_weights(frozen_weights))
+    """Let the learner write a trained model. As in a federation, it only gets frozen tensors that differ from its own.
+    Raises LearnerError."""
+    if frozen.describe(dict(frozen_weights)) != prepared.description.unsent.frozen:
+        _load_frozen(prepared, frozen_weights)
     _call("export_model()", lambda: prepared.learner.export_model(weights, folder, merge=merge))
 
 

@@ -16,8 +16,8 @@ def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge
         more = f"; and {len(problems) - 3} more" if len(problems) > 3 else ""
         raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(problems[:3])}{more}")
     sent = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
-    frozen = {name: array for name, array in model.items() if name not in sent}
-    export(prepared, sent, frozen, folder, merge=merge)
+    frozen = description.unsent.frozen.layout.tensors if description.unsent.frozen else ()
+    export(prepared, sent, {tensor.name: model[tensor.name] for tensor in frozen}, folder, merge=merge)
     if not any(folder.iterdir()):
         raise LearnerError("export_model() wrote nothing to the folder that it was given")
 

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from safetensors.torch import save_file
 
 from metisfl.cli.main import main
+from tests.unit.local.results.test_comparison import write_run
 
 LEARNER = """
 import torch
@@ -30,6 +31,16 @@ class Personal(Tuned):
 
 class Plain(Tuned):
     export_model = Learner.export_model
+
+class Tied(Learner):
+    train_examples, test_examples, ties = 1, 0, {"head": "w"}
+    train = evaluate = None
+    def initial_weights(self):
+        return {"w": torch.zeros(2).numpy()}
+    def frozen_weights(self):
+        return {"base": torch.ones(2).numpy()}
+    def export_model(self, weights, folder, *, merge):
+        (folder / "w").write_text(str(weights["w"].tolist()))
 
 class Failing(Tuned):
     def export_model(self, weights, folder, *, merge):
@@ -91,3 +102,17 @@ def test_an_export_that_would_be_wrong_is_refused_and_leaves_no_file(export, arg
     assert result.exit_code in (1, 2)
     assert message in result.output
     assert not list(Path("exported").glob("*"))
+
+
+def test_a_learner_with_the_same_frozen_tensors_need_not_load_them(export):
+    tensors = dict.fromkeys(TRAINED) | {"w": torch.arange(2.0), "head": torch.arange(2.0), "base": torch.ones(2)}
+    result = export("Tied", **tensors)
+    assert result.exit_code == 0, result.output
+    assert Path("exported/w").read_text() == "[0.0, 1.0]"
+
+
+def test_parameters_that_the_run_had_and_the_export_lacks_are_named(export):
+    Path("run").rmdir()
+    write_run(Path("run"), 1, learner={"parameters": {"alpha": "32", "data": "here"}})
+    assert "other values of the parameters alpha;" in export("Tuned", "-p", "data=there").output
+    assert "warning" not in export("Tuned", "-p", "data=there", "-p", "alpha=32", "-o", "again").output
