@@ -10,7 +10,9 @@ from typing import Any
 from metisfl.host.urls import redacted
 from metisfl.spec.federation import FederationSpec
 
-_SECRET = re.compile(r"(?i)(^|\.)env\.|\.parameters\..*(password|secret|credential|api.?key|token$)")
+_SECRET = re.compile(
+    r"(?i)(^|\.)env\.|\.parameters\..*(passw|passphrase|secret|credential|(api|access|private).?key|token$)"
+)
 
 
 def flat_fields(spec: FederationSpec) -> dict[str, str]:

@@ -29,7 +29,7 @@ def compare(names: Sequence[str], records: Sequence[RunRecord]) -> Comparison:
     return Comparison(
         runs=list(names),
         settings={
-            _printable(path): [_printable(shown_value(path, value)) for value in values]
+            _printable(path): [value if value == _NONE else _printable(shown_value(path, value)) for value in values]
             for path, values in sorted(fields.items())
             if len(set(values)) > 1
         },
@@ -79,6 +79,7 @@ def _curves(record: RunRecord) -> dict[str, list[Point]]:
         # Rounds from an archive ended before this run began.
         spent[entry.number] = max(0.0, (entry.ended_at - start).total_seconds()) if start else 0.0, traffic
     pooled = {metric.name for metric in record.document.metrics if metric.pooled}
+    pooled |= {f"evaluators_{metric.name}" for metric in record.document.evaluator_metrics if metric.pooled}
     return {
         f"{name} (pooled)" if name in pooled else name: [
             Point(round=at, seconds=spent[at][0], bytes=spent[at][1], value=value)

@@ -96,7 +96,9 @@ function showFigures(state) {
     const value = `${connected} of ${federation.desiredLearners}`;
     figures.push({ label: "learners", value, remark: problems ? `${problems} with a problem` : "connected", kind: problems ? "bad" : "" });
   }
-  const traffic = size(federation.bytesSent + federation.bytesReceived);
+  // The federation's counters begin at 0 with each start of the controller, but its rounds are stored.
+  const bytesOf = ({ bytesSent, bytesReceived }) => bytesSent + bytesReceived;
+  const traffic = size(Math.max(bytesOf(federation), state.rounds.reduce((sum, round) => sum + bytesOf(round), 0)));
   if (federation.startTime) figures.push({ label: "time", id: "elapsed" });
   figures.push({ label: "traffic", value: traffic, remark: "models sent and received" });
   const list = find("#figures");

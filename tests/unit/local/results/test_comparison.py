@@ -39,6 +39,7 @@ def test_only_fields_that_differ_are_shown_and_secrets_are_hidden(tmp_path, comp
     assert rows[0] == ["a/out", f"{MARKUP}/out"]
     assert [row[0] for row in rows[1:4]] == ["controller.env.KEY.value", "transport.codec", ""]
     assert ["transport.codec", "Float32", "Int8"] in rows
+    assert ["controller.env.KEY.value", "–", "…"] in rows
     assert ["rounds", "3", "5"] in rows
     page = (tmp_path / "page.html").read_text()
     assert "hunter2" not in page + result.output
