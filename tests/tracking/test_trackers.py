@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import tarfile
 import threading
 
 import httpx
 import pytest
+from click.testing import CliRunner
 
 from metisfl.backoff import Backoff
+from metisfl.cli.main import main
 from metisfl.proto.v1.tensorboard_pb2 import Event
 from metisfl_controller.tracking import follower, mlflow, tensorboard, trackers
 from tests.integration.controller.test_warnings import get
 from tests.integration.in_process import controller, federation, learn
+from tests.integration.released.store_runs import STORED_ROUNDS, STORED_RUNS
 from tests.integration.test_groups_in_process import Stepper, stepper
 from tests.tracking.fake_mlflow import FakeMlflow
+from tests.unit.local.results.test_comparison import write_run
 from tests.waiting import until
 
 TRACKING = {"mlflow": {"url": "http://127.0.0.1"}, "tensorBoard": {"directory": "board"}}
@@ -28,6 +33,10 @@ def server(monkeypatch):
     monkeypatch.setattr(follower, "PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(follower, "_FINAL_PAUSE_SECONDS", 0.01)
     return fake
+
+
+def track(folder, *options):
+    return CliRunner().invoke(main, ["track", str(folder), *options])
 
 
 def in_mlflow(server, key):
@@ -102,3 +111,36 @@ async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, serv
         found = (await get(addresses, "/v1/federation")).json()
     assert (found["state"], found["committedRounds"]) == ("Complete", 3)
     assert "too slow" in found["warnings"][0]["message"]
+
+
+def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):
+    """The history is that of an earlier release, which lacks some tables."""
+    run = write_run(tmp_path / "state", STORED_ROUNDS, tracking=TRACKING)
+    with tarfile.open(STORED_RUNS) as stored:
+        history = stored.extractfile("masks/run/history.sqlite").read()
+    (run / "history.sqlite").write_bytes(history)
+    server.refusal = httpx.Response(503)
+    refused = track(run)
+    assert refused.exit_code == 1
+    assert "MLflow: http://127.0.0.1 answered 503" in refused.output
+    assert len(list(run.glob(f"board/*/{tensorboard.EVENT_FILE}"))) == 1
+    server.refusal = None
+    assert track(run).exit_code == 0
+    assert track(run).output.count("points added: 0") == 2
+    assert in_mlflow(server, "round/contributors") == [(n + 1, 3) for n in range(STORED_ROUNDS)]
+    assert [each["info"]["status"] for each in server.runs] == ["FINISHED"]
+    assert (run / "history.sqlite").read_bytes() == history
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ([], "has no spec.tracking"),
+        (["--mlflow", "localhost:5000"], "needs a URL"),
+        (["--mlflow", "http://127.0.0.1"], "history.sqlite cannot be read"),
+    ],
+)
+def test_track_says_what_is_missing(tmp_path, server, options, message):
+    result = track(write_run(tmp_path / "run", 1), *options)
+    assert result.exit_code != 0
+    assert message in result.output

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
+from contextlib import closing
+from importlib.resources import files
 from pathlib import Path
 from typing import Literal
 
@@ -23,3 +25,23 @@ def connect(directory: Path, isolation: Isolation, timeout: float, durable: bool
     database.execute("PRAGMA journal_mode = DELETE")
     database.execute(f"PRAGMA synchronous = {'EXTRA' if durable else 'OFF'}")
     return database
+
+
+def create_missing_tables(database: sqlite3.Connection) -> None:
+    schema = files(__package__).joinpath("schema.sql").read_text()
+    database.executescript(f"BEGIN IMMEDIATE; {schema} COMMIT;")
+
+
+def temporary_copy(directory: Path) -> sqlite3.Connection:
+    """A copy with all tables of this release, for reading a history without changing it. Raises sqlite3.Error."""
+    copy = sqlite3.connect("")
+    copy.row_factory = sqlite3.Row
+    try:
+        copy.execute("PRAGMA trusted_schema = OFF")
+        with closing(sqlite3.connect(f"{(directory / HISTORY).absolute().as_uri()}?mode=ro", uri=True)) as original:
+            original.backup(copy)
+        create_missing_tables(copy)
+    except sqlite3.Error:
+        copy.close()
+        raise
+    return copy

@@ -13,7 +13,6 @@ import sqlite3
 import time
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
-from importlib.resources import files
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, BinaryIO
@@ -36,7 +35,7 @@ from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total, totals
-from metisfl_controller.state.database import connect
+from metisfl_controller.state.database import connect, create_missing_tables
 from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.masked_sums import MaskedSums
@@ -135,8 +134,7 @@ class Store:
         remove_unfinished(self.directory / "models")
         self._database = connect(self.directory, isolation=None, timeout=10, durable=self._checkpoints)
         self.lost = check_history(self.directory, self._database)
-        schema = files(__package__).joinpath("schema.sql").read_text()
-        self._database.executescript(f"BEGIN IMMEDIATE; {schema} COMMIT;")
+        create_missing_tables(self._database)
         self._versions = VersionTable(self._database, self.directory / "models")
         self._rule_states = RuleStates(self._database, self.directory / "models", uid, maker, learner_state)
         self._history = RoundHistory(self._database)

@@ -15,7 +15,7 @@ from metisfl.spec import FederationSpec
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.tracking.points import PointReader
-from metisfl_controller.tracking.tracker import Tracker, TrackingError
+from metisfl_controller.tracking.tracker import Tracker, TrackingError, write_missing
 
 BACKOFF = Backoff(first=1.0, longest=30.0)
 PAUSE_SECONDS = 1.0
@@ -45,7 +45,7 @@ class Follower:
         self.done = asyncio.Event()
         """The run has ended, and the tracker has all of it."""
         self.hurry = asyncio.Event()
-        """Set it when something waits for `done`."""
+        """Set it while something waits for `done`."""
         self._tracker = tracker
         self._committed = committed
         self._settled_below = settled_below
@@ -82,7 +82,8 @@ class Follower:
     async def _catch_up(self) -> None:
         committed, spec = self._committed, self.spec
         if self._opened_with != spec:
-            self._known, self._reader = await self._tracker.open(spec), PointReader()
+            snapshot = await committed.in_store(committed.store.snapshot)
+            self._known, self._reader = await self._tracker.open(spec, snapshot.started_at), PointReader()
             self._opened_with = spec
         outcome, settled_below = committed.outcome, self._settled_below()
         if outcome is not None:
@@ -90,9 +91,7 @@ class Follower:
             settled_below = dict.fromkeys(MetricSource, committed.latest.version + 1 if committed.latest else 0)
         read = partial(self._reader.read, committed.store, settled_below, ended=outcome is not None)
         while points := await committed.in_store(read):
-            if new := [point for point in points if (point.key, point.step) not in self._known]:
-                await self._tracker.write(new)
-                self._known.update((point.key, point.step) for point in new)
+            await write_missing(self._tracker, points, self._known)
         if outcome is not None:
             await self._tracker.end(outcome, committed.best)
             self.done.set()

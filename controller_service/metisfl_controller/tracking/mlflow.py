@@ -54,8 +54,8 @@ class Mlflow:
             trust_env=False,
         )
 
-    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
-        run = await self._find_or_create_run(await self._experiment_id())
+    async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
+        run = await self._find_or_create_run(await self._experiment_id(), started_at or time.time())
         self._run, data = run["info"]["run_id"], run.get("data", {})
         if run["info"].get("lifecycle_stage") == "deleted":
             raise TrackingError(f"the run {self._run} at {self._url} was deleted: restore it, or remove spec.tracking")
@@ -89,7 +89,7 @@ class Mlflow:
             raise TrackingError(f"the experiment '{self._experiment}' was deleted: restore it, or choose another one")
         return str(found["experiment_id"])
 
-    async def _find_or_create_run(self, experiment: str) -> Any:
+    async def _find_or_create_run(self, experiment: str, started_at: float) -> Any:
         """The server creates a run for every request, also if its answer is lost."""
         found = await self._post(
             "runs/search",
@@ -101,7 +101,7 @@ class Mlflow:
         )
         if found.get("runs"):
             return found["runs"][0]
-        run = {"run_name": self._name, "start_time": int(1000 * time.time()), "tags": _pairs({UID_TAG: self._uid})}
+        run = {"run_name": self._name, "start_time": int(1000 * started_at), "tags": _pairs({UID_TAG: self._uid})}
         return (await self._post("runs/create", experiment_id=experiment, **run))["run"]
 
     async def _log_spec(self, spec: FederationSpec, logged: Mapping[str, str]) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from metisfl.spec.termination import MetricSource
+from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.records import RoundRecord
 from metisfl_controller.state.store import Store
 from metisfl_controller.tracking.tracker import Point
@@ -24,7 +25,9 @@ class PointReader:
     _round: int = 0
     _next_version: dict[MetricSource, int] = field(default_factory=lambda: dict.fromkeys(MetricSource, 0))
 
-    def read(self, store: Store, settled_below: Mapping[MetricSource, int], *, ended: bool) -> list[Point]:
+    def read(
+        self, store: Store | RoundHistory, settled_below: Mapping[MetricSource, int], *, ended: bool
+    ) -> list[Point]:
         """The next points; empty if there are none now. `settled_below`: for each source, the first version whose
         metrics may still be replaced."""
         records = store.rounds(self._round, _ROUNDS_AT_ONCE)

@@ -31,7 +31,7 @@ class TensorBoard:
     def __init__(self, folder: Path) -> None:
         self._file = folder / EVENT_FILE
 
-    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
+    async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
         return await self._in_thread(self._open)
 
     async def write(self, points: Sequence[Point]) -> None:

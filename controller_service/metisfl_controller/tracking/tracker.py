@@ -28,8 +28,9 @@ class Point:
 class Tracker(Protocol):
     """One federation's run in a tracker. All methods raise TrackingError, after which `open` is called again."""
 
-    async def open(self, spec: FederationSpec) -> set[tuple[str, int]]:
-        """Find or create the run. Returns key and step of the points that it has."""
+    async def open(self, spec: FederationSpec, started_at: float | None) -> set[tuple[str, int]]:
+        """Find or create the run. Returns key and step of the points that it has. `started_at`: when the first round
+        began, if it has."""
         ...
 
     async def write(self, points: Sequence[Point]) -> None: ...
@@ -39,3 +40,10 @@ class Tracker(Protocol):
         ...
 
     async def close(self) -> None: ...
+
+
+async def write_missing(tracker: Tracker, points: Sequence[Point], known: set[tuple[str, int]]) -> None:
+    """Write the points that are not in `known`, which `open` has returned, and add them to it."""
+    if missing := [point for point in points if (point.key, point.step) not in known]:
+        await tracker.write(missing)
+        known.update((point.key, point.step) for point in missing)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
 from metisfl.spec import Federation
@@ -32,13 +33,13 @@ class Trackers:
 
     def amend(self, federation: Federation) -> None:
         """A tracker that is added gets the whole history."""
-        spec, tracking = federation.spec, federation.spec.tracking
-        wanted = [each for each in (tracking.mlflow, tracking.tensor_board) if each] if tracking else []
+        spec = federation.spec
+        wanted = spec.tracking.trackers if spec.tracking else []
         for removed in self._followers.keys() - wanted:
             self._closing.append(asyncio.create_task(self._followers.pop(removed).close()))
         for each in wanted:
             if each not in self._followers:
-                tracker = self._tracker(each, federation.metadata.name)
+                tracker = tracker_of(each, federation.metadata.name, self._uid, self._committed.store.directory)
                 self._followers[each] = Follower(tracker, spec, self._committed, self._settled_below, self._report)
             self._followers[each].spec = spec
         self._report()
@@ -53,6 +54,7 @@ class Trackers:
                 for follower in followers:
                     await follower.done.wait()
         for follower in followers:
+            follower.hurry.clear()
             if not follower.done.is_set():
                 follower.problem = follower.problem or "a tracker is too slow, and lacks the last metrics"
         self._report()
@@ -63,17 +65,19 @@ class Trackers:
             await self.finish(_CLOSE_SECONDS)
         await asyncio.gather(*self._closing, *(follower.close() for follower in self._followers.values()))
 
-    def _tracker(self, spec: MlflowSpec | TensorBoardSpec, name: str) -> Tracker:
-        if isinstance(spec, TensorBoardSpec):
-            directory = self._committed.store.directory / os.path.expanduser(spec.directory)  # noqa: PTH111 - never raises
-            return TensorBoard(directory / f"{name}-{self._uid[:8]}")
-        # Imported here, because httpx takes long to import.
-        from metisfl_controller.tracking.mlflow import Mlflow
-
-        return Mlflow(spec, name, self._uid, os.environ)
-
     def _report(self) -> None:
         if problems := [follower.problem for follower in self._followers.values() if follower.problem]:
             self._committed.warnings.add(WarningReason.TRACKING_FAILED, "; ".join(problems))
         else:
             self._committed.warnings.withdraw(WarningReason.TRACKING_FAILED, "")
+
+
+def tracker_of(spec: MlflowSpec | TensorBoardSpec, name: str, uid: str, state_directory: Path) -> Tracker:
+    """`name` and `uid`: of the federation."""
+    if isinstance(spec, TensorBoardSpec):
+        directory = state_directory / os.path.expanduser(spec.directory)  # noqa: PTH111 - never raises
+        return TensorBoard(directory / f"{name}-{uid[:8]}")
+    # Imported here, because httpx takes long to import.
+    from metisfl_controller.tracking.mlflow import Mlflow
+
+    return Mlflow(spec, name, uid, os.environ)

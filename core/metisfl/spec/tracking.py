@@ -40,3 +40,7 @@ class TrackingSpec(SpecModel):
 
     mlflow: MlflowSpec | None = None
     tensor_board: TensorBoardSpec | None = None
+
+    @property
+    def trackers(self) -> list[MlflowSpec | TensorBoardSpec]:
+        return [each for each in (self.mlflow, self.tensor_board) if each]

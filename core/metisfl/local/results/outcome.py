@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
 from metisfl.api import BestVersion, PrivacyDocument, WarningDocument
+from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number, plural
 from metisfl.display.warnings import warning_lines
 from metisfl.local.folder.run_folder import RunFolder
@@ -117,6 +119,8 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
     lines += [f"  output   {outcome.output}"] if outcome.output else []
     lines += [f"warning: {line}" for line in warning_lines(outcome.warnings)]
+    if outcome.final and any(warning.reason == WarningReason.TRACKING_FAILED for warning in outcome.warnings):
+        lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
     if not outcome.complete:
         # Most failures are caused by the learner's code or by an option, and would happen again without a change.
         first = "" if outcome.interrupted else "after fixing this, "

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from metisfl.api import WarningDocument
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.results.outcome import Outcome, result_lines
 
@@ -46,3 +47,9 @@ def test_a_run_that_can_go_on_says_how(tmp_path: Path, final: bool, interrupted:
     )
     lines = result_lines(outcome, RunFolder(tmp_path), "metisfl run f.yaml --resume")
     assert [line for line in lines if "continue with" in line] == [last]
+
+
+def test_a_run_whose_tracker_failed_says_how_to_send_its_metrics(tmp_path: Path) -> None:
+    warnings = [WarningDocument(reason="TrackingFailed", message="the server cannot be reached")]
+    outcome = Outcome(complete=True, final=True, reason="", message="", rounds=3, seconds=1.0, warnings=warnings)
+    assert "metisfl track " in result_lines(outcome, RunFolder(tmp_path), "")[-1]

@@ -1,0 +1,1 @@
+"""Commands of `metisfl` that need the controller's code."""
