@@ -21,7 +21,7 @@ QUICK := tests/unit tests/charts tests/integration/operator \
 OLDEST := $(abspath $(VENV))/oldest
 # Without cached bytecode, each of the tests' many processes would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
-CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/screenshots
+CODE   := core operator controller_service learner_image benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
 .PHONY: help venv run apiserver test test-full lint format unit adapters tracking frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
@@ -167,11 +167,13 @@ bench-report: $(READY) ## Write docs/benchmarks.md and its plots from benchmarks
 crd: $(READY) ## Write the CRD into manifests and chart
 	hack/crd
 
-generate: $(READY) protos crd ## Write every generated file: stubs, CRD, docs/api.md, docs/settings.md, manifests, dashboards, the charts' pages
+generate: $(READY) protos crd ## Write every generated file: stubs, CRD, reference pages, manifests, dashboards, the charts' pages
 	$(BIN)/python hack/dashboards
 	$(BIN)/python hack/manifests
 	$(BIN)/python hack/chart-readme
 	$(BIN)/python hack/settings-docs
+	$(BIN)/python hack/python-docs
+	$(BIN)/python hack/compatibility-docs
 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build

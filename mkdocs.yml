@@ -17,6 +17,7 @@ nav:
       - index.md
       - Install: install.md
       - Tutorial: tutorial.md
+      - Coming from Flower or FLARE: migrating.md
   - Use:
       - Learners: learners.md
       - Tables and statistics: tables.md
@@ -51,8 +52,12 @@ nav:
       - Alerts: alerts.md
   - Reference:
       - Federation: api.md
+      - Features that work together: compatibility.md
       - Command line: cli.md
+      - Python API: python-api.md
+      - REST API: rest.md
       - Settings and exit statuses: settings.md
+      - Glossary: glossary.md
   - Internals:
       - Architecture: architecture.md
       - Aggregation engine: engine.md
