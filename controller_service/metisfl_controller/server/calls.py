@@ -29,8 +29,11 @@ async def first_message(messages: AsyncIterator[M], context: Context, seconds: f
     try:
         async with asyncio.timeout(seconds):
             return await anext(messages)
-    except (StopAsyncIteration, TimeoutError):
-        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the stream ended or stalled before its first message")
+    except StopAsyncIteration:
+        await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the stream ended before its first message")
+    except TimeoutError:
+        # The message can be a whole upload, so this status must let the learner try again.
+        await abort(context, grpc.StatusCode.DEADLINE_EXCEEDED, f"the first message took longer than {seconds:g} s")
     except DecodeError as error:
         await abort(context, grpc.StatusCode.INVALID_ARGUMENT, str(error))
 

@@ -223,12 +223,13 @@ class UploadCall:
                     raise
                 stall.reschedule(None)
                 await self._settled(upload, stream)
+                # A stream that has taken over in the meantime may overwrite the data.
+                _check_not_taken_over(upload, stream)
                 return
         raise UploadError("the stream ended before the upload was complete")
 
     def _check(self, upload: Arriving, stream: Stream) -> None:
-        if upload.stream is not stream:
-            raise NotNeededError("another stream has taken over this upload")
+        _check_not_taken_over(upload, stream)
         if not self._conductor.validator.is_needed(upload.task):
             raise NotNeededError(self._conductor.machine.why_late(upload.task))
         if stream.learner.lease != stream.lease:
@@ -260,6 +261,11 @@ class UploadCall:
     def _receipt(self, outcome: pb.Outcome.ValueType, message: str) -> pb.UploadResponse:
         self._conductor.metrics.upload(pb.Outcome.Name(outcome).removeprefix("OUTCOME_").lower())
         return pb.UploadResponse(receipt=pb.Receipt(outcome=outcome, message=message[:MAX_ERROR_CHARACTERS]))
+
+
+def _check_not_taken_over(upload: Arriving, stream: Stream) -> None:
+    if upload.stream is not stream:
+        raise NotNeededError("another stream has taken over this upload")
 
 
 def _extend(stall: asyncio.Timeout) -> None:

@@ -47,7 +47,6 @@ class RunningTask:
     fraction: Callable[[], float] = lambda: 0.0
     """Progress of the activity, 0 … 1."""
     progress: Progress = field(default_factory=Progress)
-    began_at: float = field(default_factory=time.monotonic)
     handle: asyncio.Task[None] | None = None
     _upload_seconds: float = 0.0
 
@@ -97,7 +96,7 @@ class TaskHandlers:
         """Checksum of the frozen tensors that have replaced the learner's own."""
         self._memory = ReusedMemory()
         self._download_seconds = 0.0
-        """How long the last download of a model took."""
+        """How long the last download of a model took, without frozen tensors, which are only transferred once."""
         self._handlers: dict[pb.TaskKind.ValueType, Handler] = {
             pb.TASK_KIND_INITIALISE: _refuse_as_evaluator if evaluator else self._initialise,
             pb.TASK_KIND_TRAIN: _refuse_as_evaluator if evaluator else self._train,
@@ -181,17 +180,15 @@ class TaskHandlers:
     async def _download_model(self, running: RunningTask) -> ReceivedModel:
         await self._ensure_frozen(running)
         download = Download(running.task.model_version, running.prepared.encoder.downloads, self._memory.allocate)
-        attached = await _take_attached(running, download)
-        if not attached:
-            await self._download(running, download)
-        received = await self._worker.run(download.received)
-        if attached:
+        if await _take_attached(running, download):
             # The task has been on its way for as long as a download takes, which its deadline does not include.
             running.reserve_upload_time(2 * self._download_seconds)
         else:
-            self._download_seconds = time.monotonic() - running.began_at
+            began_at = time.monotonic()
+            await self._download(running, download)
+            self._download_seconds = time.monotonic() - began_at
             running.reserve_upload_time(self._download_seconds)
-        return received
+        return await self._worker.run(download.received)
 
     async def _ensure_frozen(self, running: RunningTask) -> None:
         """Make sure that the learner has the federation's frozen tensors, and download them if it has others."""

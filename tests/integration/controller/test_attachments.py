@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -18,6 +21,8 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation import memory
+from metisfl_controller.server import upload_call
+from metisfl_controller.transfers.uploads import Upload
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.connection import transfers
 from metisfl_learner.session import handlers
@@ -93,6 +98,43 @@ async def test_a_granted_upload_replaces_the_part_that_an_earlier_process_has_se
         np.testing.assert_array_equal((await player.model(1))["w"], LARGE["w"] + 1)
 
 
+async def test_a_complete_upload_does_not_count_once_a_granted_one_may_overwrite_it(
+    training: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second one takes over while the first one waits for the disk."""
+    waiting: asyncio.Queue[None] = asyncio.Queue()
+    written = asyncio.Event()
+
+    async def settled(upload: Upload) -> None:
+        if upload.arriving.received:
+            waiting.put_nowait(None)
+            await written.wait()
+
+    async with training(attachments=True, arrays=SMALL) as (_, (player,), (task,)):
+        monkeypatch.setattr(Upload, "settled", settled)
+        old, broken = player.upload_call(), player.upload_call()
+        unfinished = whole_upload(player, task, SMALL["w"] + 100)
+        del unfinished.attached[-1]
+        for call, request in ((old, whole_upload(player, task, SMALL["w"] + 1)), (broken, unfinished)):
+            await call.send(request)
+            await asyncio.wait_for(waiting.get(), in_process.SECONDS)
+        written.set()
+        await old.reply()
+        assert await broken.code() is grpc.StatusCode.DATA_LOSS
+        await outcome(player, whole_upload(player, task, SMALL["w"] + 1))
+        np.testing.assert_array_equal(attached_values(await player.task("TRAIN")), SMALL["w"] + 1)
+
+
+async def test_an_upload_that_stalls_in_its_only_message_can_be_repeated(
+    training: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with training(attachments=True, arrays=SMALL) as (_, (player,), (task,)):
+        with monkeypatch.context() as patch:
+            patch.setattr(upload_call, "first_message", partial(upload_call.first_message, seconds=0.05))
+            assert await player.upload_call().code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        assert await outcome(player, whole_upload(player, task, SMALL["w"])) == pb.OUTCOME_ACCEPTED
+
+
 @pytest.mark.parametrize(("budget", "granted"), [("1G", 4), ("5.3M", 2), ("1M", 0)])
 async def test_no_more_is_granted_than_slots_and_budget_allow(
     training: Any, monkeypatch: pytest.MonkeyPatch, budget: str, granted: int
@@ -162,3 +204,25 @@ async def test_learners_with_and_without_the_capability_train_together(
     np.testing.assert_array_equal(model["w"], SMALL["w"] + 6)
     # Three tasks to train and one to evaluate for each learner.
     assert calls == {"attached": 2, "downloaded": 8 if damaged else 6, "granted": 3}
+
+
+async def test_fetching_frozen_tensors_once_does_not_shorten_later_deadlines(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skipped, left = [0.0], {}
+
+    async def fetching_for_ten_minutes(_: Any, running: handlers.RunningTask) -> None:
+        if running.task.round == 1:
+            skipped[0] = 600.0
+
+    class Watching(Adding):
+        def train(self, weights: Any, task: Any) -> TrainingResult:
+            left[task.round] = task.deadline - handlers.time.monotonic()
+            return super().train(weights, task)
+
+    monkeypatch.setattr(handlers, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + skipped[0]))
+    monkeypatch.setattr(handlers.TaskHandlers, "_ensure_frozen", fetching_for_ten_minutes)
+    document = in_process.federation(1, 3, protocol={"synchronous": {"roundDeadlineSeconds": 3600}})
+    async with in_process.controller(tmp_path, document) as endpoints:
+        await in_process.learn(endpoints["grpc"], 0, Watching, tmp_path)
+    assert left == pytest.approx({1: 3000, 2: 3600, 3: 3600}, abs=100)

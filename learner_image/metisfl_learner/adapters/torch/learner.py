@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property, partial
 from typing import Any
@@ -134,6 +134,20 @@ class TorchLearner(ModuleLearner):
                 self._try_to_evaluate()
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        return self._train_module(weights, task, self._weights)
+
+    _own_train = train
+
+    def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        # Code that overrides or wraps `train` may keep or change the result, or read the gradients.
+        if self.train != self._own_train:
+            return self.train(weights, task)
+        try:
+            return self._train_module(weights, task, self._views)
+        finally:
+            self.model.zero_grad(set_to_none=True)  # frees memory for the caller's copy
+
+    def _train_module(self, weights: Weights, task: TrainingTask, trained: Callable[[], Weights]) -> TrainingResult:
         with self._during_training(weights, task) as batches, self._scaler() as scaler:
             self._set_mode(training=True)
             parameters = self._trainable_parameters()
@@ -149,19 +163,12 @@ class TorchLearner(ModuleLearner):
             if self._kept is not None:
                 self._kept.keep(optimizer)
         return TrainingResult(
-            self._weights(),
+            trained(),
             self.train_examples,
             batches=steps.taken,
             metrics=steps.means.result(),
             epochs=self._train.passes(task),
         )
-
-    def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        # A subclass's own `train` may keep or change the result, or read the gradients.
-        if getattr(self.train, "__func__", None) is not TorchLearner.train:
-            return self.train(weights, task)
-        with self._lending_weights():
-            return self.train(weights, task)
 
     def evaluate(self, weights: Weights) -> Evaluation:
         self._set_mode(training=False)

@@ -49,7 +49,6 @@ class ModuleLearner(Learner):
         self._roles = roles(model, send)
         self.ties = self._roles.ties
         self.not_trainable = [name for name in state.not_trainable(model) if name in self._roles.sent]
-        self._lends_weights = False
         self._personal = self._personal_tensors()
         self._loader_position = KeptArrays(context, "loader-position")
         self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
@@ -115,17 +114,11 @@ class ModuleLearner(Learner):
             yield Correction(self.model, {name: task.correction[name] for name in sent if name in task.correction})
 
     def _weights(self) -> Weights:
-        return (state.views_of if self._lends_weights else state.weights_of)(self.model, self._roles.sent)
+        return state.weights_of(self.model, self._roles.sent)
 
-    @contextmanager
-    def _lending_weights(self) -> Iterator[None]:
-        """`_weights` returns views. Afterwards, the gradients make room for the caller's copy."""
-        self._lends_weights = True
-        try:
-            yield
-        finally:
-            self._lends_weights = False
-            self.model.zero_grad(set_to_none=True)
+    def _views(self) -> Weights:
+        """The same in the module's own memory. They change with the module, so the user's code must not get them."""
+        return state.views_of(self.model, self._roles.sent)
 
     def _load(self, weights: Weights) -> None:
         state.load(self.model, weights)

@@ -50,6 +50,32 @@ def test_a_subclass_with_its_own_train_gets_a_copy_and_the_gradients(make_contex
     assert result.weights["0.weight"].all()
 
 
+def test_weights_that_are_read_during_training_stay_as_they_were(make_context: Any) -> None:
+    class Distilling(TorchLearner):
+        teacher: Any = None
+
+        def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
+            self.teacher = self.teacher or self.initial_weights()
+            return super().outputs_and_targets(batch)
+
+    learner = Distilling(make_context(), network(), (INPUTS, LABELS), None)
+    learner.train_without_copy(arrays(network()), task())
+    np.testing.assert_equal(learner.teacher, arrays(network()))
+
+
+def test_a_wrapper_around_train_gets_a_copy(make_context: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    train, kept = TorchLearner.train, []
+
+    def recording(*arguments: Any) -> TrainingResult:
+        kept.append(train(*arguments))
+        return kept[-1]
+
+    monkeypatch.setattr(TorchLearner, "train", recording)
+    learner = TorchLearner(make_context(), network(), (INPUTS, LABELS), None)
+    learner.train_without_copy(arrays(network()), task())
+    assert [in_module(learner, result) for result in kept] == [False]
+
+
 class Keeping(nn.Module):
     """Its extra state is a tensor that it keeps and changes."""
 
