@@ -49,6 +49,14 @@ class PrivacyTable:
         )
         return {version: epsilon for version, epsilon in rows if epsilon is not None}
 
+    def rewind(self) -> None:
+        """Call this in the transaction that removes versions. What they have spent stays spent, and moves to the next
+        version: their rows would otherwise hide those that are written from now on."""
+        spent = self.newest()
+        later = "DELETE FROM privacy_spent WHERE version > (SELECT coalesce(max(version), 0) + 1 FROM versions)"
+        if self._database.execute(later).rowcount:
+            self.write(spent)
+
     def write(self, spent: Spent) -> None:
         """For the version that is committed next."""
         self._database.execute(

@@ -191,6 +191,7 @@ class Store:
                 self._database.execute(f"DELETE FROM {table} > {last}")
             self._database.execute(f"DELETE FROM rule_states WHERE version > {last}")
             self._database.execute(f"DELETE FROM versions WHERE version > {last}")
+            self.privacy.rewind()
         self._masked_sums.clean()
 
     def _continue(self, before: float | None, source_sha256: str) -> None:

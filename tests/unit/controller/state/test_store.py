@@ -20,6 +20,7 @@ from metisfl.wire.layout import Buffer, Layout
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean
 from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.state.privacy import Spent
 from metisfl_controller.state.records import DiskFailedError, LearnerEvaluation, Outcome, RoundRecord, StateError
 from metisfl_controller.state.store import Store
 
@@ -174,6 +175,21 @@ def test_without_checkpoints_a_restart_begins_anew(tmp_path: Path) -> None:
         assert (store.rounds(), store.metrics()) == ([], {})
         commit(store, 1)
         assert store.rounds() == [record(1)]
+
+
+def test_spent_privacy_does_not_fall_after_a_return_to_an_earlier_version(tmp_path: Path) -> None:
+    with closing(Store(tmp_path, "uid-1", "digits", checkpoints=False)) as store:
+        store.commit_initial(LAYOUT, model())
+        for number in (1, 2, 3):
+            store.privacy.write(Spent(number))
+            commit(store, number)
+    with closing(Store(tmp_path, "uid-1", "digits")) as store:
+        assert store.spent_before.epsilon == 3
+        commit(store, 1)
+        store.privacy.write(Spent(4))
+        commit(store, 2)
+    with closing(Store(tmp_path, "uid-1", "digits")) as store:
+        assert (store.spent_before.epsilon, store.privacy.epsilons()) == (4, {1: 3, 2: 4})
 
 
 def test_a_version_is_a_safetensors_file_that_anyone_can_read(store: Store) -> None:
