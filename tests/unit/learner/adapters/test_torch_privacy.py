@@ -102,6 +102,31 @@ def test_personal_layers_get_noise_too(private):
     assert float((learner.model[0].weight.detach() - before).std()) == pytest.approx(1, rel=0.15)
 
 
+def test_kept_moments_are_made_only_of_clipped_gradients_with_noise(make_context, tmp_path, monkeypatch):
+    """Each round has a new learner, whose trials before the first task compute gradients without noise."""
+    drawn, draw = [], PrivateTraining.noise
+    monkeypatch.setattr(PrivateTraining, "noise", lambda *arguments: drawn.append(draw(*arguments)) or drawn[-1])
+    reference = network()
+    adam = torch.optim.Adam(reference.parameters(), 0.1)
+    for number in (1, 2, 3):
+        context = replace(make_context(), private_training=True, state_dir=tmp_path)
+        learner = TorchLearner(
+            context, network(), (INPUTS, LABELS), None, optimizer=torch.optim.Adam, keep_optimizer=True
+        )
+        learner.check_one_batch()
+        start = {name: value.numpy().copy() for name, value in reference.state_dict().items()}
+        privacy = PrivateTraining(len(LABELS), 1, 1, 0.7, 2)
+        trained = learner.train(start, task(round=number, steps=1, learning_rate=0.1, privacy=privacy)).weights
+
+        total = by_hand(reference, INPUTS, LABELS, nn.CrossEntropyLoss(), 0.7) + drawn[-1]
+        parts = torch.from_numpy(total / len(LABELS)).float().split([each.numel() for each in reference.parameters()])
+        for parameter, part in zip(reference.parameters(), parts, strict=True):
+            parameter.grad = part.view_as(parameter)
+        adam.step()
+        for name, value in reference.state_dict().items():
+            assert trained[name] == pytest.approx(value.numpy(), abs=2e-3)
+
+
 def test_batches_are_secret_poisson_samples_and_are_drawn_once():
     private_task = task(steps=2000, privacy=PrivateTraining(50, 0.1, 2000, 1, 1))
     sizes = [len(batch) for batch in private_task.batches(50)]
