@@ -41,9 +41,11 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
             noise = [f"noise {number(entry['noiseMultiplier'])}", f"rate {number(entry['samplingRate'])}"]
             return "spent privacy", [*_fields(entry, "steps"), *noise, f"ε {number(entry['epsilon'])} so far"]
         case "ready":
-            return "sent sizes", _fields(entry, "trainExamples", "testExamples")
+            sizes = _fields(entry, "trainExamples", "testExamples")
+            return "sent sizes", [*sizes, _listed("names of", entry.get("inputNames", []), "kind")]
         case "evaluation":
-            return "sent metrics", [*_fields(entry, "examples"), *_metrics(entry)]
+            sums = _listed("sums for", entry.get("sums", []), "name")
+            return "sent metrics", [*_fields(entry, "examples"), *_metrics(entry), sums]
         case "leave":
             return "left", [entry["message"]]
         case _ if kind in _UPLOADS:
@@ -59,6 +61,12 @@ def _fields(entry: Entry, *names: str) -> list[str]:
     return [
         f"{name} {value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)}" for name, value in values
     ]
+
+
+def _listed(label: str, items: list[Entry] | str, key: str) -> str:
+    """`items` is a digest if the list was too long."""
+    names = items if isinstance(items, str) else " and ".join(item[key] for item in items)
+    return names and f"{label} {names}"
 
 
 def _metrics(entry: Entry) -> Iterator[str]:

@@ -25,6 +25,7 @@ from metisfl.spec.fields import (
 )
 from metisfl.spec.privacy import MAX_LEARNERS
 from metisfl.spec.problems import SpecError, path_text, problems_of
+from metisfl.spec.table import Text
 
 KIND = "SitePolicy"
 
@@ -48,6 +49,16 @@ class BudgetPolicy(SpecModel):
 
     max_epsilon: PositiveDecimalString
     delta: Annotated[PositiveFraction, AfterValidator(_below_one)] = "0.00001"
+
+
+class TablePolicy(SpecModel):
+    """Limits for `spec.table`, with which a federation chooses what is read from the site's file."""
+
+    columns: Annotated[list[Text], Field(max_length=10_000)] | None = None
+    """Columns that may be read."""
+
+    min_count: _Count = 0
+    """Least `table.minCount` for statistics: the number of values in a column below which none of them is counted."""
 
 
 class PolicySpec(SpecModel):
@@ -76,6 +87,8 @@ class PolicySpec(SpecModel):
     send_initial_model: bool = True
     send_statistics: bool = True
     """Whether the learner may contribute to the statistics of `spec.table`."""
+
+    table: TablePolicy | None = None
 
     secure_aggregation: MaskingPolicy | None = None
     """Updates must be masked."""

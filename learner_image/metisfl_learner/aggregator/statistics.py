@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest
 from metisfl.spec.table import TableSpec
-from metisfl.tables.questions import read_question
+from metisfl.tables.questions import Moments, read_question
 from metisfl.wire.sums import Summands
 from metisfl_learner.aggregator.group import Group, GroupError
 from metisfl_learner.tables.contribution import StatisticsNeeded
@@ -30,6 +30,11 @@ class _GroupContribution:
     group: Group
     table: TableSpec
     rows: None = None
+
+    def count_rows(self) -> int:
+        """The group keeps this sum, which is also the answer to the parent's first question."""
+        moments = Moments()
+        return moments.totals(self.table, self.answer(moments.model_dump_json())).rows
 
     def answer(self, question: str) -> Summands:
         shape, total = read_question(question).shape(self.table), b""

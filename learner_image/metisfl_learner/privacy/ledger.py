@@ -117,6 +117,8 @@ def fields_of(message: Message) -> dict[str, Any]:
     fields.pop("leaseId", None)
     if "privacy" in fields:
         fields["epsilon"] = fields.pop("privacy").get("epsilon", 0.0)
+    for sums in fields.get("sums", []):
+        sums["values"] = _bounded(sums.get("values", []))  # so that the name stays readable
     return {name: _bounded(value) for name, value in fields.items()}
 
 

@@ -41,6 +41,7 @@ class Rules:
     def check_terms(self, terms: Terms) -> None:
         for name, value in sorted(terms.parameters.items()):
             self._check_parameter(name, value)
+        self._check_table(terms)
         if not terms.evaluator:
             self._check_masks(terms.secure_aggregation)
             self._check_budget(terms.differential_privacy)
@@ -70,7 +71,7 @@ class Rules:
             raise PolicyError("sendInitialModel", "another learner or spec.initialModel must provide the initial model")
 
     def check_statistics(self, rows: int | None) -> None:
-        """`rows`: the learner's own training rows; None for an aggregator."""
+        """`rows`: the training rows behind them; None while an aggregator does not know them."""
         if not self.spec.send_statistics:
             raise PolicyError("sendStatistics", "set table.statistics to Disabled, or join when they are known")
         if rows is not None and rows < self.spec.min_examples:
@@ -103,6 +104,23 @@ class Rules:
             raise PolicyError("parameters", f"the federation may not set the parameter {name!r}")
         if not {value, _ANY_VALUE} & set(self.spec.parameters[name]):
             raise PolicyError("parameters", f"the federation may not set the parameter {name!r} to {value!r}")
+
+    def _check_table(self, terms: Terms) -> None:
+        if (allowed := self.spec.table) is None or not terms.table:
+            return
+        # Imported only here, because learners without a policy start faster without pydantic.
+        from metisfl.spec.table import TableSpec, comparable
+
+        table = TableSpec.model_validate_json(terms.table)
+        if allowed.columns is not None:
+            names = set(map(comparable, allowed.columns))
+            if other := [column.name for column in table.columns if comparable(column.name) not in names]:
+                raise PolicyError("table.columns", f"the federation may not read the column {other[0]!r}")
+        collects = table.has_statistics and not terms.statistics and not terms.evaluator
+        if collects and table.min_count < allowed.min_count:
+            raise PolicyError(
+                "table.minCount", f"the federation has {table.min_count}, and must have {allowed.min_count} or more"
+            )
 
     def _check_masks(self, offered: pb.SecureAggregation | None) -> None:
         if (required := self.spec.secure_aggregation) is None:

@@ -169,10 +169,9 @@ class TaskHandlers:
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         if not self._share_sums:
             del evaluation.sums[:]
-        if running.prepared.encoder.transport.masked and any(each.name == AUC for each in evaluation.sums):
-            message = (
-                "the histograms behind the pooled metric auc are not masked, and nearly list a small site's labels"
-            )
+        protected = running.prepared.encoder.transport.masked or running.prepared.context.private_training
+        if protected and any(each.name == AUC for each in evaluation.sums):
+            message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             running.prepared.context.warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
         running.on_evaluation(evaluation)
         return evaluation

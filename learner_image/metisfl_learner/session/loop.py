@@ -190,6 +190,7 @@ class Session:
             self._worker,
             self._log,
             self._retries.contact,
+            lambda rows: self._policy.begin_statistics(terms, rows),
         )
         end = await sums.run(self._client.sums(), (await self.lease.current()).id)
         if end.stop:

@@ -14,6 +14,9 @@ class Contribution(Protocol):
     def rows(self) -> int | None:
         """Number of the site's own training rows; None for an aggregator."""
 
+    def count_rows(self) -> int:
+        """Number of training rows in the answers. An aggregator waits for its group. Raises ValueError."""
+
     def answer(self, question: str) -> Summands:
         """`question`: JSON of `metisfl.tables.questions`. Raises ValueError if there is no answer."""
 

@@ -33,6 +33,9 @@ class SiteRows:
     def rows(self) -> int:
         return len(self.split.train)
 
+    def count_rows(self) -> int:
+        return self.rows
+
     def answer(self, question: str) -> Summands:
         return read_question(question).answer(self.table, self.split.rows.columns, self.split.train)
 

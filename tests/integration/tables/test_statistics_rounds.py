@@ -20,6 +20,7 @@ from metisfl.wire.sums import Summands
 from metisfl_controller.conductor.sums.attempt import MaskedAttempt
 from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import FatalError
 from metisfl_learner.pooling import PooledMetrics
@@ -230,6 +231,19 @@ async def test_a_site_policy_refuses_statistics_and_the_ledger_lists_them(tmp_pa
         await start(1, policy=policy(tmp_path / "agreeing"))
         assert_statistics(await get("statistics"), [1])
     assert [len(entries(tmp_path / name, "statistics")) for name in ("refusing", "agreeing")] == [0, 2]
+
+
+async def test_min_examples_applies_to_the_rows_of_an_aggregators_group(tmp_path, monkeypatch):
+    def with_policy(address, ordinal, kind, folder):
+        options = {"policy": policy(tmp_path / "site", minExamples=901)} if issubclass(kind, Aggregator) else {}
+        return learn(address, ordinal, kind, folder, **options)
+
+    monkeypatch.setattr("tests.integration.test_groups_in_process.learn", with_policy)
+    with pytest.raises(ExceptionGroup) as raised:
+        async with running(tmp_path, [site(0), site(1)], site(2), table=ONLY) as (_, _, tasks):
+            await asyncio.gather(*tasks)
+    assert raised.group_contains(PolicyError, match="statistics need at least 901")
+    assert not entries(tmp_path / "site", "statistics")
 
 
 def test_a_learner_with_differential_privacy_sends_no_statistics():

@@ -1,5 +1,6 @@
 """A learner refuses terms that protect its updates less than those that it had before."""
 
+import json
 from unittest.mock import Mock
 
 import pytest
@@ -8,8 +9,10 @@ from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.sites.policy import PolicySpec
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.policy import SitePolicy
+from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.terms import Terms
 from tests.unit.secure_aggregation.sessions import identities
 
@@ -68,3 +71,19 @@ def test_a_roster_cannot_lower_the_accepted_number_of_contributors(announced):
     masks.begin("t")
     with pytest.raises(SecureAggregationError, match=r"sums of 3 updates.*at least 5"):
         masks.respond(pb.Task(task_id="t", masking=pb.MaskingStep(roster=pb.Roster(min_contributors=3))))
+
+
+def test_a_policy_limits_the_columns_and_the_smallest_count_of_a_table():
+    rules = Rules(PolicySpec.model_validate({"table": {"columns": ["Body mass", "age"], "minCount": 20}}))
+
+    def check(column, count, statistics="BeforeTraining", **fields):
+        table = {"columns": [{"name": column}], "minCount": count, "scaling": "None", "statistics": statistics}
+        rules.check_terms(terms(table=json.dumps(table), **fields))
+
+    check("body_mass", 20)
+    check("age", 1, statistics="Disabled")
+    with pytest.raises(PolicyError, match=r"spec\.table\.minCount: the federation has 19"):
+        check("age", 19)
+    for evaluator in (False, True):
+        with pytest.raises(PolicyError, match=r"spec\.table\.columns: .* 'diagnosis'"):
+            check("diagnosis", 20, evaluator=evaluator)

@@ -10,6 +10,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import FILE, LedgerFile, read_ledger
 from metisfl.sites.policy import read_policy
 from metisfl.spec import SpecError
+from metisfl.wire.input_names import InputNames
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.ledger import Ledger
 
@@ -87,3 +88,14 @@ async def test_secrets_are_not_recorded_and_the_controllers_text_cannot_control_
     assert "secret" not in output
     assert set(entries[2]) == {"time", "kind", "taskId", "step"}
     assert "federation ?[2J" in CliRunner().invoke(ledger, [str(tmp_path)]).output
+
+
+async def test_the_ledger_shows_input_names_and_pooled_sums(tmp_path):
+    recorder = Ledger(tmp_path)
+    names = InputNames.of({"columns": ["age"], "classes": ["no", "yes"]}).to_proto()
+    await recorder.message(pb.LearnerMessage(ready=pb.Ready(input_names=names)))
+    sums = [pb.MetricSums(name="auc", values=range(4096)), pb.MetricSums(name="f1", values=[1, 2])]
+    await recorder.message(pb.LearnerMessage(evaluation=pb.Evaluation(sums=sums)))
+    output = CliRunner().invoke(ledger, [str(tmp_path)]).output
+    assert "names of columns and classes" in output
+    assert "sums for auc and f1" in output
