@@ -43,6 +43,8 @@ print(json.dumps(look))
     "learner": """
 import metisfl_learner.examples, sklearn, torch
 assert torch.version.cuda is None, torch.__version__
+from importlib.util import find_spec
+assert all(map(find_spec, ["opacus", "openpyxl", "pandas", "pyarrow"])), "the extras privacy and tables are missing"
 print(json.dumps(look))
 """,
     "operator": """

@@ -93,6 +93,20 @@ def activities(cluster: Cluster, name: str) -> list[ActivityDocument]:
     return _read(cluster, name, ControllerClient.activities)
 
 
+def statistics(cluster: Cluster, name: str) -> StatisticsDocument | None:
+    """The statistics of spec.table; None if there are none. Raises as `progress`."""
+
+    def read(client: ControllerClient[Stream]) -> StatisticsDocument | None:
+        try:
+            return client.statistics()
+        except RefusedError as error:
+            if error.code == 404 and not error.by_api_server:
+                return None
+            raise
+
+    return _read(cluster, name, read)
+
+
 def fetch_statistics(cluster: Cluster, name: str) -> StatisticsDocument:
     """The statistics of spec.table. Raises ClusterError if there are none, or the controller does not respond."""
     federation(cluster, name)

@@ -31,9 +31,17 @@ _KEY_NAMES = re.compile(
     r"(.*[-_.])?(secrets?|credentials?|tokens?|passwords?|api[-_]?keys?|kubeconfig)([-_.].*)?",
     re.IGNORECASE,
 )
+_KEY_FOLDERS = {"secret", "secrets", "credentials", "keys"}
 _KEY_CONTENT = re.compile(
     rb"PRIVATE KEY-----|client-key-data|aws_secret_access_key\s*=\s*\w{20}|(?m:^kind: Secret\s*$)"
+    rb"|://[\w.%-]*:[^\s/@${<'\"]+@"
 )
+_PASSWORD_IS = rb"(?i)(passw(or)?d|(api|secret)[-_]?key|client[-_]?secret|(access|auth|api|hf)[-_]?token)['\"]? *[:=] *"
+_PASSWORD_IN_CODE = re.compile(_PASSWORD_IS + rb"['\"][^\s'\"${<]{6,}['\"]")
+_PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
+"""Placeholders such as ${PASSWORD}, and short values such as null, are no passwords."""
+
+_SEARCHED_BYTES = 1 << 20
 
 
 class Reason(StrEnum):
@@ -43,7 +51,7 @@ class Reason(StrEnum):
     KEY = "may contain a key or password"
     RUN = "output of a run"
     IGNORED = "in .gitignore"
-    LINK = "link to a folder, or out of the project"
+    LINK = "link to a folder, or to a file that is not sent"
     NOT_NEEDED = "not needed by learners"
 
 
@@ -59,24 +67,38 @@ _Ignores = Sequence[tuple[Path, GitIgnoreSpec]]
 """The patterns of .gitignore files with their folders, outermost first."""
 
 
-def select(folder: Path, include: Sequence[str] = ()) -> Selection:
-    """`include`: paths or glob patterns relative to `folder`, which are sent in any case. Raises SubmissionError and
+def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = ()) -> Selection:
+    """`include`: paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
+    own paths. `data`: relative paths of files and folders that are known to hold data. Raises SubmissionError and
     OSError."""
     folder, selection = folder.resolve(), Selection()
-    for path, reason in _walk(folder, folder, _ignores_above(folder)):
+    reasons = dict(_walk(folder, folder, _ignores_above(folder)))
+    for path, reason in reasons.items():
+        if reason is None and path.suffix != ".py" and any(path.is_relative_to(folder / each) for each in data):
+            reasons[path] = Reason.DATA
+    for path, reason in reasons.items():
+        if reason is None and path.is_symlink():
+            reasons[path] = reasons.get(path.resolve(), Reason.LINK)
+    named = [each for pattern in include for each in _named(folder, pattern)]
+    # Those that are sent come last, because a key that is named is sent even if its folder is named, too.
+    for path, reason in sorted(named, key=lambda each: each[1] is None):
+        _list_folders_above(path, reasons)
+        reasons[path] = reason
+    for path, reason in reasons.items():
         name = path.relative_to(folder).as_posix()
         if reason is None:
             selection.sent[name] = path
         else:
             selection.left_out[f"{name}/" if path.is_dir() else name] = reason
-    for pattern in include:
-        for path in _named(folder, pattern):
-            name = path.relative_to(folder).as_posix()
-            selection.sent[name] = path
-            selection.left_out.pop(name, None)
-            for parent in Path(name).parents:
-                selection.left_out.pop(f"{parent.as_posix()}/", None)
     return selection
+
+
+def _list_folders_above(path: Path, reasons: dict[Path, Reason | None]) -> None:
+    """Replaces a folder that is left out by its entries, so that the rest of it remains listed."""
+    for parent in reversed(path.parents):
+        if reason := reasons.pop(parent, None):
+            entries = (each for each in sorted(parent.iterdir()) if not _is_of_tools(each) and any(_files_in(each)))
+            reasons.update(dict.fromkeys(entries, reason))
 
 
 def _walk(root: Path, folder: Path, ignores: _Ignores) -> Iterator[tuple[Path, Reason | None]]:
@@ -113,25 +135,64 @@ def _reason_against(path: Path, root: Path) -> Reason | None:
     suffix = path.suffix.lower()
     if not path.is_file() or suffix in _NOT_NEEDED or path.name in ("Dockerfile", "Makefile", "LICENSE"):
         return Reason.NOT_NEEDED
+    if _has_name_of_key(path, root):
+        return Reason.KEY
     if suffix != ".py":
-        if _KEY_NAMES.fullmatch(path.name):
-            return Reason.KEY
         among_data = any(part.lower() in _DATA_FOLDERS for part in path.parent.relative_to(root).parts)
         if suffix not in _SETTINGS or among_data or path.stat().st_size > MAX_SETTINGS_BYTES:
             return Reason.DATA
-    return Reason.KEY if _KEY_CONTENT.search(path.read_bytes()) else None
+    return Reason.KEY if _contains_key(path) else None
 
 
-def _named(folder: Path, pattern: str) -> list[Path]:
+def _has_name_of_key(path: Path, root: Path) -> bool:
+    among_keys = any(part.lower() in _KEY_FOLDERS for part in path.parent.relative_to(root).parts)
+    return path.suffix.lower() != ".py" and (among_keys or bool(_KEY_NAMES.fullmatch(path.name)))
+
+
+def _contains_key(path: Path) -> bool:
+    with path.open("rb") as file:
+        content = file.read(_SEARCHED_BYTES)
+    password = _PASSWORD_IN_CODE if path.suffix.lower() == ".py" else _PASSWORD_IN_SETTINGS
+    return bool(_KEY_CONTENT.search(content) or password.search(content))
+
+
+def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
     """The files that a pattern names, also those in folders."""
     relative = Path(pattern).resolve().relative_to(folder) if _is_inside(pattern, folder) else Path(pattern)
     if relative.is_absolute() or ".." in relative.parts or not relative.parts:
         raise SubmissionError(f"--include {pattern}: name a file or folder inside of {folder}")
-    found = [folder / relative] if (folder / relative).exists() else folder.glob(relative.as_posix())
-    files = [each for path in found for each in ([path] if path.is_file() else path.rglob("*")) if each.is_file()]
+    if (folder / relative).is_file():
+        return [(folder / relative, None)]
+    if (folder / relative).exists():
+        found = [folder / relative]
+    else:
+        matches = sorted(folder.glob(relative.as_posix()))
+        found = [each for each in matches if not _is_among_tools(each, folder)]
+    files = [each for path in found for each in _files_in(path)]
     if not files:
         raise SubmissionError(f"--include {pattern}: there is no such file in {folder}")
-    return files
+    return [(path, _reason_against_unnamed(path, folder)) for path in files]
+
+
+def _is_among_tools(path: Path, root: Path) -> bool:
+    return any(_is_of_tools(each) for each in (path, *path.parents) if root in each.parents)
+
+
+def _files_in(path: Path) -> Iterator[Path]:
+    """Links to folders are returned like files, and not followed further down."""
+    if not path.is_dir():
+        yield from [path] if path.is_file() else []
+        return
+    for each in sorted(path.iterdir()):
+        if not _is_of_tools(each):
+            yield from [each] if each.is_symlink() else _files_in(each)
+
+
+def _reason_against_unnamed(path: Path, root: Path) -> Reason | None:
+    """For a file in a folder or a pattern of --include."""
+    if not path.is_file():
+        return Reason.LINK
+    return Reason.KEY if _has_name_of_key(path, root) or _contains_key(path) else None
 
 
 def _is_inside(pattern: str, folder: Path) -> bool:
@@ -141,8 +202,8 @@ def _is_inside(pattern: str, folder: Path) -> bool:
     return not from_project and path.exists() and path.resolve().is_relative_to(folder)
 
 
-def _ignores_in(folder: Path) -> _Ignores:
-    file = folder / ".gitignore"
+def _ignores_in(folder: Path, name: str = ".gitignore") -> _Ignores:
+    file = folder / name
     if not file.is_file():
         return []
     return [(folder, GitIgnoreSpec.from_lines(file.read_text(encoding="utf-8-sig", errors="replace").splitlines()))]
@@ -152,7 +213,8 @@ def _ignores_above(folder: Path) -> _Ignores:
     """Those of the repository that the project is a part of, unless they ignore the whole project."""
     top = next((each for each in (folder, *folder.parents) if (each / ".git").exists()), folder)
     found = [each for parent in reversed(folder.parents) if parent.is_relative_to(top) for each in _ignores_in(parent)]
-    return [] if _is_ignored(folder, found) else found
+    found = [*_ignores_in(top, ".git/info/exclude"), *found]
+    return [] if folder != top and _is_ignored(folder, found) else found
 
 
 def _is_ignored(path: Path, ignores: _Ignores) -> bool:

@@ -130,8 +130,11 @@ class SubmittedFederation:
         root.mkdir(parents=True, exist_ok=True)
         # An existing federation.yaml may be the user's own, so it is not replaced.
         folder = RunFolder(root, given=own if (own := root / "federation.yaml").exists() else None)
-        controller.fetch_model(cluster, name, None, folder.model)
+        federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
         document = controller.progress(cluster, name)
+        if document.global_model:
+            controller.fetch_model(cluster, name, None, folder.model)
+        folder.best.unlink(missing_ok=True)  # of an earlier download
         if document.best:
             controller.fetch_model(cluster, name, document.best.version, folder.best)
         findings = Findings(
@@ -140,12 +143,15 @@ class SubmittedFederation:
             controller.models(cluster, name),
             controller.activities(cluster, name),
             controller.evaluations(cluster, name, evaluated_version(document), 1),
-            folder.model,
+            folder.model if document.global_model else None,
             folder.best if document.best else None,
+            controller.statistics(cluster, name) if federation.spec.table else None,
         )
-        federation = parse_federation({**found, "metadata": {"name": name, "namespace": self.namespace}})
         write_text(folder.federation, yaml_text(federation.model_dump(mode="json", by_alias=True, exclude_unset=True)))
         began, ended = document.start_time, document.completion_time
         seconds = (ended - began).total_seconds() if began and ended else 0.0
         outcome = conclude(folder, findings, None, {}, seconds, write_report)
-        return result_of(outcome, folder, "\n".join(result_lines(outcome, folder, "retry()")))
+        summary = "\n".join(result_lines(outcome, folder, "retry()"))
+        if not outcome.complete or outcome.model is None:
+            raise RunError(summary)
+        return result_of(outcome, folder, summary)

@@ -44,7 +44,7 @@ class Project:
             federation = text.federation(overrides)
             references = (federation.spec.learner.source_ref, federation.spec.controller.source_ref)
             embedded, for_controller = (text.source(each.name) if each else {} for each in references)
-            selection = select(file.parent, include)
+            selection = select(file.parent, include, _data_paths(federation))
             modules = _top_level_modules(selection) if _custom_modules(federation) else {}
             sent = {f"ConfigMap {each.name}" for each in references if each}
             others = [each for each in _objects(text) if each not in sent]
@@ -97,12 +97,8 @@ class Project:
                 yield f"spec.learner.entrypoint: {name} is not sent ({why}); send it with --include {name}"
         for group in spec.learner_groups:
             for key, value in {**spec.learner.parameters, **group.parameters}.items():
-                why = self._why_not_sent(value) if group.pods and ("/" in value or "." in value) else None
-                if why and not _is_mounted(value, group):
-                    yield (
-                        f"parameter {key} of group {group.name} names {value}, which is not sent ({why}); mount a "
-                        f"volume with it below {workspace.DIRECTORY}, or send it with --include {value}"
-                    )
+                if group.pods and not _is_mounted(value, group) and (problem := self._lack_of(value, group)):
+                    yield f"parameter {key} of group {group.name} names {value}, {problem}"
         for module in _custom_modules(self.federation) if spec.controller.image is None else ():
             package = module.partition(".")[0]
             if (self.folder / package).is_dir() or self._why_not_sent(f"{package}.py"):
@@ -117,6 +113,21 @@ class Project:
                 "spec.controller, or use from: Url"
             )
 
+    def _lack_of(self, value: str, group: PodOptions) -> str | None:
+        """What the group's pods lack of the file or folder that a parameter may name, and what to do."""
+        advice = f"mount a volume with it below {workspace.DIRECTORY}, or send it with --include"
+        if _is_path(value) and (why := self._why_not_sent(value)):
+            return f"which is not sent ({why}); {advice} {value}"
+        # A learner that reads all files of a folder would train on some of them without an error.
+        folder = posixpath.normpath(value)
+        sent = [name for name in self.selection.sent if name.startswith(f"{folder}/")]
+        if _is_path(value) or any(not name.endswith(".py") for name in sent):
+            for name, why in self.selection.left_out.items():
+                if name.startswith(f"{folder}/") and why is not Reason.NOT_NEEDED and not _is_mounted(name, group):
+                    named = name if why in (Reason.KEY, Reason.LINK) else value
+                    return f"of which {name} is not sent ({why}); {advice} {named}"
+        return None
+
     def _why_not_sent(self, path: str) -> Reason | None:
         """None if the path is sent at least in part, or is not in the project."""
         name = posixpath.normpath(path)
@@ -127,6 +138,24 @@ class Project:
             if contained or PurePosixPath(left_out).is_relative_to(name):
                 return reason
         return None
+
+
+def _is_path(value: str) -> bool:
+    return "/" in value or "." in value
+
+
+def _data_paths(federation: Federation) -> list[str]:
+    """The paths in the project that pods have on a volume, or that the parameter `data` names."""
+    spec = federation.spec
+    paths = [str(mount.get("mountPath")) for group in spec.learner_groups for mount in group.volume_mounts]
+    values = ({**spec.learner.parameters, **group.parameters}.get("data", "") for group in spec.learner_groups)
+    located = (_in_pods(path) for path in (*paths, *filter(_is_path, values)))
+    root = PurePosixPath(workspace.DIRECTORY)
+    return [str(path.relative_to(root)) for path in located if root in path.parents]
+
+
+def _in_pods(path: str) -> PurePosixPath:
+    return PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
 
 
 def _custom_modules(federation: Federation) -> list[str]:
@@ -141,8 +170,7 @@ def _top_level_modules(selection: Selection) -> dict[str, str]:
 
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:
-    location = PurePosixPath(posixpath.normpath(posixpath.join(workspace.DIRECTORY, path)))
-    return any(location.is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
+    return any(_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
 
 
 def _federation_file(path: Path) -> Path:

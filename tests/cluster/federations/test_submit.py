@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -76,4 +77,62 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     assert result.report.is_file()
     assert handle.status().state == "Complete"
     assert "round committed" in handle.logs()
+    handle.delete()
+
+
+WARD = """
+import numpy as np
+from metisfl_learner import Evaluation, Learner, TrainingResult
+
+class Clinic(Learner):
+    def __init__(self, context):
+        super().__init__(context)
+        self.y = context.table(context.parameters["data"], held_out=0).train[1]
+        self.train_examples = self.test_examples = len(self.y)
+
+    def initial_weights(self):
+        return {"w": np.zeros(1, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + self.y.mean()}, examples=len(self.y))
+
+    def evaluate(self, weights):
+        return Evaluation(len(self.y), {"loss": abs(float(weights["w"][0]) - 4)})
+"""
+WARDS = """
+apiVersion: metisfl.dev/v1alpha1
+kind: Federation
+metadata: {name: wards}
+spec:
+  learner: {entrypoint: "learner:Clinic"}
+  table: {columns: [{name: age}, {name: dose}], target: dose}
+  privacy: {secureAggregation: {type: Masks}}
+  evaluation: {best: {metric: loss, goal: Minimise}}
+  termination: {maxRounds: 3}
+  learnerGroups:
+    - {name: a, parameters: {data: a.csv}}
+    - {name: b, parameters: {data: b.csv}}
+    - {name: c, parameters: {data: c.csv}}
+"""
+
+
+@pytest.mark.slow
+def test_masked_tables_continue_and_the_result_has_statistics_and_the_best_version(
+    restricted_lab: Any, tmp_path: Path
+) -> None:
+    """Each round adds the mean dose of all rows, which is 2."""
+    (tmp_path / "federation.yaml").write_text(WARDS)
+    (tmp_path / "learner.py").write_text(WARD)
+    for site, rows, dose in (("a", 40, 1), ("b", 20, 2), ("c", 20, 4)):
+        (tmp_path / f"{site}.csv").write_text("age,dose\n" + "".join(f"{age},{dose}\n" for age in range(rows)))
+    for rounds in (3, 5):
+        overrides = {"termination.maxRounds": rounds}
+        handle = metisfl.submit(tmp_path, include=["*.csv"], overrides=overrides, namespace=restricted_lab.namespace)
+        result = handle.wait(280, output=tmp_path / "out")
+        assert result.model["w"].tolist() == pytest.approx([2 * rounds], abs=1e-3)
+        assert result.best is not None
+        assert result.best.version == 2
+        assert not [warning for warning in result.warnings if "CodeChanged" in str(warning)]
+        downloaded = json.loads((result.folder / "summary.json").read_text())["statistics"]
+        assert downloaded == json.loads(restricted_lab.metisfl("statistics", "wards", "--json"))
     handle.delete()

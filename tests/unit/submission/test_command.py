@@ -80,6 +80,25 @@ def test_data_that_a_parameter_names_must_be_mounted_or_included(project: Write,
     assert "data/a.csv" not in files_in(objects(folder)[0])
 
 
+@pytest.mark.parametrize("value", ["corpus", "corpus/"])
+def test_a_folder_that_a_parameter_names_is_not_sent_in_part(project: Write, value: str) -> None:
+    named = FEDERATION.replace("{name: a}", f"{{name: a, parameters: {{texts: {value}, model: net}}}}")
+    files = {"corpus/short.txt": "a", "corpus/long.txt": "a" * 200_000, "corpus/README.md": ""}
+    folder = project({"federation.yaml": named, "net/layers.py": "", "net/picture.png": "", **files})
+    refused = submit(folder, "--dry-run")
+    assert refused.exit_code == 1
+    assert f"names {value}, of which corpus/long.txt is not sent" in refused.stderr
+    assert files.keys() <= files_in(objects(folder, "--include", value)[0]).keys()
+
+
+def test_small_files_are_data_if_a_volume_or_the_parameter_data_says_so(project: Write) -> None:
+    groups = "{name: a, volumeMounts: [{mountPath: /workspace/records}]}, "
+    groups += "{name: b, external: true, maxLearners: 1, parameters: {data: b.json}}"
+    text = FEDERATION.replace("{name: a}", groups)
+    folder = project({"federation.yaml": text, "records/a.json": "[]", "b.json": "[]", "settings.json": "{}"})
+    assert files_in(objects(folder)[0]).keys() == {"learner.py", "settings.json"}
+
+
 @pytest.mark.parametrize(
     ("files", "words"),
     [

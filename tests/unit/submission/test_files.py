@@ -34,6 +34,24 @@ def test_code_and_settings_are_sent_and_data_keys_and_runs_are_not(project: Writ
     assert selection.left_out == {**left_out, **dict.fromkeys(["out/", "metisfl-runs/", "fetched/"], Reason.RUN)}
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "is_sent"),
+    [
+        ("secrets/db.yaml", "", False),
+        ("db.yaml", "db:\n  password: made-up-word", False),
+        ("settings.json", '{"WANDB_API_KEY": "made-up-word"}', False),
+        ("db.ini", "url = postgresql://me:made-up-word@db/patients", False),
+        ("config.py", 'HF_TOKEN = "made-up-word"', False),
+        ("config.py", 'password = os.environ["PASSWORD"]\nconnect(password=password, api_key="")', True),
+        ("db.yaml", "password: ${DB_PASSWORD}\napi_key: null\nurl: https://me:${TOKEN}@db:8080/", True),
+        ("tokenizer.json", '{"pad_token": "padding", "password": 2048, "passwords": 12345678}', True),
+        ("token_classification/keys.yaml", "", True),
+    ],
+)
+def test_passwords_are_not_sent(project: Write, name: str, text: str, is_sent: bool) -> None:
+    assert select(project({name: text})).left_out == ({} if is_sent else {name: Reason.KEY})
+
+
 @pytest.mark.skipif(shutil.which("git") is None, reason="git is the oracle")
 def test_gitignore_files_mean_what_they_mean_to_git(project: Write) -> None:
     names = ["a.py", "local_a.py", "local_keep.py", "build/b.py", "pkg/build.py", "pkg/c.py", "pkg/top.py", "top.py"]
@@ -44,14 +62,17 @@ def test_gitignore_files_mean_what_they_mean_to_git(project: Write) -> None:
     folder = project(dict.fromkeys([*names, "pkg/a.py"], "") | ignores)
     (folder.parent / ".gitignore").write_text("a.py\n")
     subprocess.run(["git", "init", "--quiet", folder.parent], check=True, capture_output=True)
-    command = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore"]
+    exclude = folder.parent / ".git" / "info" / "exclude"
+    exclude.parent.mkdir(exist_ok=True)
+    exclude.write_text("build.py\nlocal_keep.py\n")
+    command = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore", f"--exclude-from={exclude}"]
     listed = subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout.split()
     assert set(select(folder).sent) == {name for name in listed if not name.endswith(".gitignore")}
     (folder.parent / ".gitignore").write_text("clinic/\n")
     assert "a.py" in select(folder).sent, "the project was named, although its repository ignores it"
 
 
-def test_named_files_are_sent_in_any_case(project: Write) -> None:
+def test_named_files_folders_and_patterns_are_sent(project: Write) -> None:
     folder = project({"data/a.csv": "", "data/b.csv": "", "words/x.bin": "", "b.npy": "", ".gitignore": "words/"})
     selection = select(folder, ["data/a.csv", "words", "*.npy"])
     assert {"data/a.csv", "words/x.bin", "b.npy"} <= selection.sent.keys()
@@ -59,6 +80,30 @@ def test_named_files_are_sent_in_any_case(project: Write) -> None:
     for pattern, why in (("c.csv", "no such file"), ("../other", "inside of"), (".", "inside of")):
         with pytest.raises(SubmissionError, match=why):
             select(folder, [pattern])
+
+
+def test_keys_and_hidden_files_are_only_sent_by_their_own_paths(project: Write) -> None:
+    names = ["words/a.bin", "words/.env", "words/.git/config", "words/site.pem", ".cache/b.bin"]
+    folder = project(dict.fromkeys(names, "") | {"words/site.bin": KEY})
+    for patterns in (["words"], ["words/*"], ["**/*.bin"]):
+        selection = select(folder, patterns)
+        assert set(selection.sent) == {"federation.yaml", "learner.py", "words/a.bin"}
+        assert selection.left_out == dict.fromkeys(["words/site.bin", "words/site.pem"], Reason.KEY)
+    assert {"words/site.pem", "words/.env"} <= select(folder, ["words/site.pem", "words", "words/.env"]).sent.keys()
+
+
+def test_the_rest_of_an_ignored_folder_remains_listed(project: Write) -> None:
+    folder = project({"words/a/1.txt": "", "words/a/2.txt": "", "words/b/3.txt": "", ".gitignore": "words/"})
+    assert select(folder, ["words/a/1.txt"]).left_out == dict.fromkeys(["words/b/", "words/a/2.txt"], Reason.IGNORED)
+
+
+def test_a_link_is_only_sent_if_its_target_is(project: Write) -> None:
+    targets = {"local.yaml": Reason.IGNORED, "data/a.json": Reason.DATA, ".env": Reason.LINK, "key.pem": Reason.KEY}
+    folder = project(dict.fromkeys(targets, "") | {".gitignore": "local.yaml"})
+    for number, target in enumerate(targets):
+        (folder / f"{number}.yaml").symlink_to(target)
+    left_out = select(folder).left_out
+    assert [left_out[f"{number}.yaml"] for number in range(len(targets))] == list(targets.values())
 
 
 def test_links_do_not_lead_out_of_the_project(project: Write) -> None:
