@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
@@ -68,6 +69,8 @@ class SubmittedFederation:
     _cluster: Cluster = field(repr=False)
     name: str
     uid: str = field(repr=False)
+    _earlier_end: str | None = field(default=None, repr=False)
+    """status.completionTime when the project was submitted."""
 
     @property
     def namespace(self) -> str:
@@ -88,13 +91,19 @@ class SubmittedFederation:
         metisfl-runs/NAME-TIME.
 
         Raises RunError if the federation fails, and TimeoutError after `timeout` seconds. Neither a timeout nor Ctrl-C
-        stops the federation.
+        stops the federation. Warns if the result is older than the submission.
         """
         with as_run_error():
             with closing(display_for(Console(), quiet=not progress)) as display:
                 found = Watch(ClusterSource(self._cluster, self.name), display).run(timeout)
             if formatting.holds(found, "Failed"):
                 raise RunError(f"{formatting.main_condition(found)}\nafter fixing this, continue with: retry()")
+            if self._earlier_end is not None and found["status"].get("completionTime") == self._earlier_end:
+                warnings.warn(
+                    f"'{self.name}' was complete before this submission and has not trained since, so this is the "
+                    "earlier result. Raise termination.maxRounds to continue it, or delete() it and submit again",
+                    stacklevel=2,
+                )
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")
             return self._download(found, root.absolute())
 

@@ -47,5 +47,6 @@ def submit(
         submission = request.submission(found, cluster.namespace, cluster)
         if progress:
             print("\n".join(submission.listing()))
-        meta = send(cluster, submission)["metadata"]
-    return SubmittedFederation(cluster, meta["name"], meta["uid"])
+        applied = send(cluster, submission)
+    meta = applied["metadata"]
+    return SubmittedFederation(cluster, meta["name"], meta["uid"], applied.get("status", {}).get("completionTime"))

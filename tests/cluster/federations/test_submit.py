@@ -77,6 +77,11 @@ def test_pods_run_the_project_with_the_versions_of_its_submission(
     assert result.report.is_file()
     assert handle.status().state == "Complete"
     assert "round committed" in handle.logs()
+
+    (folder / "settings.json").write_text('{"step": 7}')
+    again = metisfl.submit(folder, namespace=restricted_lab.namespace, index_url="http://index:8080")
+    with pytest.warns(UserWarning, match="this is the earlier result"):
+        assert again.wait(60, output=tmp_path / "again").model["w"].tolist() == [60]
     handle.delete()
 
 
