@@ -27,7 +27,9 @@ _INVISIBLE = dict.fromkeys(map(ord, "\ufeff\u200b\u200e\u200f\u00ad"))
 def comparable(name: str) -> str:
     """The form in which names are compared: without case, invisible characters and additional spaces, and with
     spaces for underscores."""
-    return " ".join(unicodedata.normalize("NFKC", name).translate(_INVISIBLE).casefold().replace("_", " ").split())
+    if not name.isascii():
+        name = unicodedata.normalize("NFKC", name).translate(_INVISIBLE)
+    return " ".join(name.casefold().replace("_", " ").split())
 
 
 class ColumnType(StrEnum):

@@ -6,6 +6,7 @@ import difflib
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Self
 
 import numpy as np
@@ -42,6 +43,9 @@ class Cells:
     def take(self, indices: NDArray[np.intp]) -> Cells:
         return Cells(self.texts.take(indices), None if self.numbers is None else self.numbers[indices])
 
+    def last(self) -> Cells:
+        return Cells(self.texts[-1:], None if self.numbers is None else self.numbers[-1:])
+
     def are_empty(self) -> NDArray[np.bool_]:
         empty = np.asarray(pc.equal(pc.utf8_trim_whitespace(self.texts), ""))
         return empty if self.numbers is None else empty & np.isnan(self.numbers)
@@ -70,15 +74,20 @@ class Sheet:
 
     def position(self, name: str) -> int:
         """The index of the column with this name. Raises TableError unless there is exactly one."""
-        found = [index for index, heading in enumerate(self.headings) if comparable(heading) == comparable(name)]
+        wanted = comparable(name)
+        found = [index for index, heading in enumerate(self._comparable_headings) if heading == wanted]
         if len(found) > 1:
             raise TableError(f"columns {found[0] + 1} and {found[1] + 1} are both named '{name}'", name)
         if not found:
-            similar = difflib.get_close_matches(comparable(name), list(map(comparable, self.headings)), n=1)
+            similar = difflib.get_close_matches(wanted, self._comparable_headings, n=1)
             listed = ", ".join(map(shown, self.headings[:_SHOWN_HEADINGS]))
             hint = f"the most similar heading is {shown(similar[0])}" if similar else f"the headings begin {listed}"
             raise TableError(f"there is no column '{name}'; {hint}", name)
         return found[0]
+
+    @cached_property
+    def _comparable_headings(self) -> list[str]:
+        return list(map(comparable, self.headings))
 
 
 def find_headings(head: Sequence[Sequence[str]], names: Sequence[str]) -> tuple[int, int]:

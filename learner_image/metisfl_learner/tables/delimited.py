@@ -19,7 +19,7 @@ from metisfl_learner.tables.options import PREFIX, FileOptions
 
 _SEPARATORS = ",;\t|"
 _HEAD_BYTES = 1 << 20
-_BLOCK_BYTES = 16 << 20
+_BLOCK_BYTES = 4 << 20
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),

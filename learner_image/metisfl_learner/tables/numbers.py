@@ -26,7 +26,7 @@ MISSING_NUMBERS = (*MISSING, "none", "missing", "-", "--", "–", "—")
 LARGEST = 1e24
 """Sums of squares of larger numbers do not fit into the statistics."""
 
-_SAMPLE_ROWS = 5000
+_SAMPLE_ROWS = 1000
 _AMBIGUOUS = r"^[-+]?[1-9]\d{0,2}[.,]\d{3}$"
 _SPACES = " '’\u00a0\u202f\u2009"
 """Characters that group digits with either decimal mark."""
@@ -78,8 +78,7 @@ def to_numbers(cells: Cells, column: ColumnSpec, notation: Notation) -> NDArray[
 
 def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
     if notation.decimal == "." or pc.max(pc.binary_length(texts)).as_py() == 0:
-        with suppress(pa.ArrowInvalid):
-            return _cast(texts)
+        # A cast that fails takes as long as one that succeeds, so the most common markers are removed first.
         with suppress(pa.ArrowInvalid):
             return _cast(_without(texts, pc.is_in(texts, pa.array(["", "NA", *notation.missing]))))
     texts = pc.utf8_trim_whitespace(texts)
