@@ -91,7 +91,7 @@ def _converted(sheet: Sheet, column: ColumnSpec, cells: Cells, notation: Notatio
 
 def _refuse_summary(sheet: Sheet, declared: Sequence[int]) -> None:
     """A row of totals would pass for an example if its label is in a column that is not read."""
-    if 0 not in declared:
-        label = sheet.columns[0].texts[-1].as_py()
-        if _SUMMARY.fullmatch(label):
-            raise TableError(f"row {sheet.rows[-1]} begins with {shown(label)}, and seems to be a summary; remove it")
+    last = [cells.last() for cells in sheet.columns]
+    first = next(index for index, cell in enumerate(last) if not cell.are_empty()[0])
+    if first not in declared and _SUMMARY.fullmatch(label := last[first].texts[0].as_py()):
+        raise TableError(f"row {sheet.rows[-1]} begins with {shown(label)}, and seems to be a summary; remove it")

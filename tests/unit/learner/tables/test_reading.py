@@ -144,6 +144,7 @@ def test_parquet_and_data_frames_give_the_clean_values(tmp_path: Path) -> None:
         (CLEAN[:-5], "row 5 has 2 cells"),
         (each_line(lambda cells: [*cells, "x"]).replace("no,x", 'no,"x'), "row 2 has a quotation mark"),
         (each_line(lambda cells: ["P", *cells]) + "Total,1245.4,,\n", "row 6 begins with 'Total'"),
+        (each_line(lambda cells: ["", "P", *cells]) + ",Total,1245.4,,\n", "row 6 begins with 'Total'"),
         (CLEAN.splitlines()[0], "there are no rows"),
         ("", "it is empty"),
         (b"PK\x03\x04 cut short", "cannot be read as an Excel workbook"),
