@@ -69,11 +69,15 @@ def _categories(values: Sequence[str], counts: Sequence[int], missing: int, min_
 
 
 def _value_at(rank: float, edges: NDArray[np.float64], counts: NDArray[np.int64]) -> float:
-    """The value with `rank` values below it, if they are spread evenly within each cell."""
+    """The value with `rank` values below it, if they are spread evenly within each cell. A cell between empty ones
+    gives a whole number if it contains one, as in a column of ages or counts."""
     below = np.cumsum(counts)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])
     cell = int(np.searchsorted(below, rank))
-    return float(bounds[cell + 1] - (below[cell] - rank) / counts[cell] * (bounds[cell + 1] - bounds[cell]))
+    lower, upper = bounds[cell : cell + 2]
+    value = float(upper - (below[cell] - rank) / counts[cell] * (upper - lower))
+    is_alone = counts[max(cell - 1, 0) : cell + 2].sum() == counts[cell]
+    return float(round(value)) if is_alone and lower <= round(value) <= upper else value
 
 
 def _quantiles(edges: NDArray[np.float64], counts: NDArray[np.int64], min_count: int) -> dict[str, float]:

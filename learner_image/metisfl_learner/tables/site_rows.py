@@ -56,7 +56,10 @@ class SiteRows:
             own_mean, own_deviation = float(values.mean()), float(values.std())
             counted = len(values) if self.rows and len(values) >= statistics.min_count else 0
             mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
-            if deviation and (abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation):
+            is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
+            # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
+            is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
+            if deviation and (is_far or is_narrow):
                 self.log.warning(
                     "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
                     "whether it has codes for missing values",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -82,6 +83,12 @@ def test_moments_and_quantiles_are_those_of_all_rows(centre: float, width: float
     assert [each.count for each in column.histogram] == np.histogram(everything, edges)[0].tolist()
 
 
+def test_quantiles_of_counts_are_whole_numbers() -> None:
+    visits = np.random.default_rng(0).poisson(2, 600).astype(np.float64)
+    (column,) = statistics(NUMBER, visits).columns
+    assert list(column.quantiles.values()) == np.percentile(visits, [5, 25, 50, 75, 95], method="inverted_cdf").tolist()
+
+
 def test_a_constant_column_is_not_magnified() -> None:
     document = statistics(NUMBER, [0.1] * 33, [0.1] * 170)
     assert Preparation.of(NUMBER, document).numbers["n"].scale == 1
@@ -132,9 +139,11 @@ def test_preparations_are_similar_unless_their_scaling_differs() -> None:
 
 
 @pytest.mark.parametrize("factor", [1, 10, 0.1])
-def test_a_site_with_another_unit_is_told(factor: float, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("skewed", [False, True])
+def test_a_site_with_another_unit_is_told(factor: float, skewed: bool, caplog: pytest.LogCaptureFixture) -> None:
     chance = np.random.default_rng(0)
-    sites = {name: chance.normal(14, 3.5, size) for name, size in (("a", 230), ("b", 140), ("c", 90))}
+    draw = partial(chance.lognormal, 2, 0.7) if skewed else partial(chance.normal, 14, 3.5)
+    sites = {name: draw(size) for name, size in (("a", 230), ("b", 140), ("c", 90))}
     sites["b"] *= factor
     document = statistics(NUMBER, *sites.values())
     for name, values in sites.items():
