@@ -2049,7 +2049,8 @@ spec:
                 - url
                 type: object
               tracking:
-                description: Send metrics to experiment trackers. Rounds do not wait for them.
+                description: 'Send metrics to experiment trackers. Rounds do not wait for them. For example: {mlflow: {url:
+                  ''http://mlflow.mlops:5000'', experiment: digits}}'
                 properties:
                   mlflow:
                     description: An MLflow tracking server. The federation becomes one run.

@@ -26,6 +26,7 @@ EXAMPLES: Mapping[str, str] = {
     "privacy": "{secureAggregation: {type: Masks, minContributors: 3}}",
     "parent": "{federation: digits, group: north, ordinal: 0, partition: {index: 2, count: 4}}",
     "output": "{url: 's3://models/digits', versions: All, secretRef: {name: s3}}",
+    "tracking": "{mlflow: {url: 'http://mlflow.mlops:5000', experiment: digits}}",
 }
 
 
