@@ -67,8 +67,8 @@ async def test_a_result_belongs_to_the_task_that_continued_it_at_the_last_moment
 ) -> None:
     trained, continued, real = threading.Event(), threading.Event(), execution.train
 
-    def train_and_wait(*arguments: Any) -> execution.Result:
-        result = real(*arguments)
+    def train_and_wait(*arguments: Any, **options: Any) -> execution.Result:
+        result = real(*arguments, **options)
         trained.set()
         continued.wait(WAIT_SECONDS)
         return result
