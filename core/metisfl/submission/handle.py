@@ -82,7 +82,10 @@ class SubmittedFederation:
         status = found.get("status", {})
         metrics = {each["name"]: float(each["value"]) for each in status.get("metrics", [])}
         summary = "\n".join(formatting.details(found))
-        return Status(formatting.state(found), status.get("currentRound", 0), metrics, summary)
+        state = formatting.state(found)
+        if state in ("Complete", "Failed") and not formatting.has_ended(found):
+            state = "Pending"  # the operator has not yet seen an edit, which may continue the run
+        return Status(state, status.get("currentRound", 0), metrics, summary)
 
     def wait(
         self, timeout: float | None = None, *, output: str | os.PathLike[str] | None = None, progress: bool = True

@@ -52,7 +52,9 @@ def test_a_project_is_submitted_changed_retried_and_deleted(world: World, folder
     end(world, FederationState.FAILED, "LearnersFailed")
     with pytest.raises(metisfl.RunError, match="Failed: LearnersFailed: it is over"):
         handle.wait(progress=False)
+    assert handle.status().state == "Failed"
     handle.retry()
+    assert handle.status().state == "Pending"
     with pytest.raises(TimeoutError):
         handle.wait(0, progress=False)
     look(world)
