@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -20,7 +20,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
 rules:
 - apiGroups:
   - metisfl.dev
@@ -180,7 +180,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -199,7 +199,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     rbac.authorization.k8s.io/aggregate-to-view: 'true'
 rules:
 - apiGroups:
@@ -221,7 +221,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     rbac.authorization.k8s.io/aggregate-to-edit: 'true'
     rbac.authorization.k8s.io/aggregate-to-admin: 'true'
 rules:
@@ -245,7 +245,7 @@ metadata:
     app.kubernetes.io/instance: metisfl
     app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
 rules:
 - apiGroups:
   - metisfl.dev
