@@ -10,7 +10,8 @@ Sites' lines are usually slower than the controller. So whenever it has time lef
 If all slots are used and others are waiting, uploads that would keep their slot for long are moved to a file:
 
 - immediately, if their stream broke, or if they are complete and have to wait for others;
-- after a period of observation, if they are slow or receive no data.
+- after a period of observation, if they are slow or receive no data. A timeout on silence would not be enough, because
+  one chunk a minute could hold a slot for hours.
 
 If all slots are used by slow uploads, moving some of them would only let other slow ones in, one at a time. Then all
 waiting uploads are received in files.

@@ -2,6 +2,10 @@
 
 The decision is stored in annotations of the controller's ConfigMap, in the same write as the spec that caused it. So it
 is made once, and only for an edit that this operator has seen, never because the operator was upgraded.
+
+An edition consists of two values: the digest of the learners' code, and the time at which the run was last told to
+continue. The controller ignores an end of the run from before that time. Both values are annotations of the pods and
+environment variables of the controller.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ ignored, because they were trained on no data. Uploads with values that are not 
 
 The docstrings of the rules give their cost in *passes*. In one pass, all K uploads are read once, in tiles, from memory
 or from files.
+
+Order statistics use a sorting network, without branches that depend on the values. Distances come from one pass that
+computes all inner products, so iterative rules need two passes for any number of iterations.
+
+The rules subtract the model that all learners started from, which takes the memory of one model. If they subtracted one
+of the uploads instead, an attacker could send very large values, and the rounding errors in all distances would hide a
+second attacker.
 """
 
 from __future__ import annotations
