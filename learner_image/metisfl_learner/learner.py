@@ -446,7 +446,8 @@ class Learner(ABC):
         """Train the given model on this learner's data.
 
         `weights` are read-only: copy what you change. Call `task.report` (or use `task.batches`) at least every few
-        seconds, so that a cancelled task ends early.
+        seconds, so that a cancelled task ends early. You may keep references to `weights`, because later rounds do not
+        overwrite them, but even a small view keeps the whole model in memory.
         """
 
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:

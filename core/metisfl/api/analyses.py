@@ -19,14 +19,26 @@ class ProblemReason(StrEnum):
 
     ROWS_LEFT_OUT = "RowsLeftOut"
     TOO_FEW_ROWS = "TooFewRows"
+    """Fewer than minCount rows, than three for each term, or for trees than twice minCount. There is no model."""
     TOO_FEW_EVENTS = "TooFewEvents"
+    """Fewer than ten events for each term, which leaves the result complete. Or fewer than minCount events or, for
+    Binomial, non-events: in all, in a curve, or for a value of a model's only column, where this holds for each Glm of
+    0 and 1. There is then no model, or no curve and no test."""
     SMALL_GROUP = "SmallGroup"
+    """A value has fewer than minCount rows: no model, hidden cells, or no curve and no test."""
     COLLINEAR = "Collinear"
+    """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. There is no
+    model if a reference has no rows."""
     SEPARATION = "Separation"
+    """A term predicts some outcomes perfectly, and has no estimate."""
     NO_CONVERGENCE = "NoConvergence"
+    """No maximum after 50 iterations, and so no model."""
     OVERDISPERSION = "Overdispersion"
+    """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom."""
     COARSE_TIMES = "CoarseTimes"
+    """Times were rounded to fewer than 50 multiples of timeStep."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
+    """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     ROWS_REPEATED = "RowsRepeated"
 

@@ -52,7 +52,8 @@ class Candidate:
     """Number of rounds in which it took part."""
 
     metrics: Mapping[str, float] = field(default_factory=dict)
-    """The last value that it reported for each metric, from training or evaluation."""
+    """The last value that it reported for each metric, from training or evaluation. A restarted controller only knows
+    those of training."""
 
     seconds: float | None = None
     """Duration of its last training; None if it has not delivered an update yet."""

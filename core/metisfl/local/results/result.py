@@ -99,7 +99,8 @@ class RunResult:
     """A federation that is complete."""
 
     metrics: Any
-    """One row for each round: a pandas.DataFrame where pandas is installed, else a MetricsTable."""
+    """One row for each round: a pandas.DataFrame where pandas is installed, else a MetricsTable. Metrics of training
+    have the prefix `train_`, and those of evaluators `evaluators_`."""
 
     rounds: int
     seconds: float

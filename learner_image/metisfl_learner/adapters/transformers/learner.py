@@ -36,10 +36,11 @@ class TransformersLearner(TorchLearner):
     - `dataset`: tokenised examples, as dictionaries with the names of the model's arguments and `labels`. Either a
       dictionary with the parts "train" and "test" (or "validation"), as `datasets.DatasetDict` is one, or one data set,
       of which every tenth example is held out. A part without labels is not used for evaluation.
-    - `collator`: makes a batch of examples; by default, shorter texts are padded.
+    - `collator`: makes a batch of examples; by default, shorter texts are padded. A collator that is not from
+      Transformers gets all columns, also those that the model does not accept.
     - `tokenizer`: its vocabulary is compared with those of the other sites; by default, the collator's tokenizer.
-    - `options`: those of TorchLearner. Other defaults are AdamW, whose state is kept from task to task, and
-      `send="trainable"`: of a model with LoRA, only the adapters travel.
+    - `options`: those of TorchLearner. Other defaults are AdamW, whose state is kept from task to task,
+      `micro_batch_size=32`, and `send="trainable"`: of a model with LoRA, only the adapters travel.
 
     The loss is the one that the model returns. Raises ValueError for a data set without examples.
     """

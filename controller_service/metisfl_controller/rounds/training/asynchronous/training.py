@@ -4,7 +4,8 @@
     size > 1 (FedBuff, arXiv 2106.06639)    x ← x + mixing · Σ_k n_k · s(τ_k) · Δ_k / Σ_k n_k
 
 x_k is the model of learner k, Δ_k the change made by its training, n_k its weight by `spec.aggregation.weighting`
-(without effect for size = 1), and τ_k the number of versions created since its own base.
+(without effect for size = 1), and τ_k the number of versions created since its own base. s scales the change and not
+its weight, because a factor that all weights share would cancel out in the mean.
 
 A learner gets its next task, from the newest version, as soon as it has delivered. It only waits while a version is
 being written. So a fast learner never waits for others, and can have several updates in one version.
