@@ -7,6 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeAlias
 
 from flwr.app import ConfigRecord, Context, Message, MessageType, Metadata, MetricRecord, RecordDict
@@ -68,6 +69,8 @@ class FlowerLearner(Learner):
         self._kept = KeptState(context)
         self._examples = 0
         self._task = TrainingTask(round=0, epochs=1, batch_size=_BATCH_WITHOUT_TASK, learning_rate=0.0, seed=0)
+        self._before_early: dict[int, TrainingTask] = {}
+        """With overlap: the task before the latest early training, by the version that is evaluated after it."""
         self._weights = by_name(self._own_weights() if weights is None else weights)
         if not self._weights:
             raise ValueError("there is no model to begin with: give `weights`, such as the state_dict of a new model")
@@ -75,8 +78,9 @@ class FlowerLearner(Learner):
         if self.not_trainable and context.all_trainable and not context.plain_mean:
             context.warn(
                 "BuffersTrainable",
-                "this federation began with a model whose buffers count as parameters, so a server optimizer or a "
-                "lossy codec would change them; to use those, start a new federation with this model as initialModel",
+                "this federation began with a model whose buffers count as parameters, so a server optimizer, overlap "
+                "or a lossy codec would change them; to use those, start a new federation with this model as "
+                "initialModel",
             )
         if context.all_trainable:
             # The layout of earlier releases, whose learners can then take part.
@@ -89,7 +93,8 @@ class FlowerLearner(Learner):
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         task.report(0.0)
         seed_generators(self.context, task)
-        self._task = task = self._in_epochs(task)
+        task = self._in_epochs(task)
+        self._begin(task)
         reply = self._ask(MessageType.TRAIN, weights, task)
         trained = in_dtypes_of(weights, reply.weights)
         self._kept.save(self._context.state, trained=True)
@@ -124,6 +129,19 @@ class FlowerLearner(Learner):
             **{name: _value(text) for name, text in self.context.parameters.items()},
         }
 
+    def _begin(self, task: TrainingTask) -> None:
+        """Evaluations must see neither a discarded training, nor one that has only begun early."""
+        timeline = self.context.timeline
+        if timeline.now is not None and timeline.now.overlaps:
+            self._before_early = {timeline.now.version: self._task}
+            timeline.unless_confirmed(partial(setattr, self, "_task", self._task))
+        self._task = task
+
+    def _last_task(self) -> TrainingTask:
+        """The task whose round and settings an evaluation gets."""
+        now = self.context.timeline.now
+        return self._before_early.get(now.version, self._task) if now is not None and now.overlaps else self._task
+
     def _in_epochs(self, task: TrainingTask) -> TrainingTask:
         """A task without steps. The first has one epoch, as the client has not said yet how many examples it has."""
         if task.steps is None:
@@ -133,16 +151,17 @@ class FlowerLearner(Learner):
 
     def _evaluation(self, weights: Weights) -> Reply:
         """A client that drops incomplete batches, and has fewer examples than one batch, gets batches of 1."""
+        task = self._last_task()
         with suppress(ZeroDivisionError):
-            reply = self._ask(MessageType.EVALUATE, weights, self._task)
+            reply = self._ask(MessageType.EVALUATE, weights, task)
             if reply.examples:
                 return reply
-        return self._ask(MessageType.EVALUATE, weights, replace(self._task, batch_size=1))
+        return self._ask(MessageType.EVALUATE, weights, replace(task, batch_size=1))
 
     def _ask(self, kind: str, weights: Weights, task: TrainingTask) -> Reply:
         config = self.config(task)
         self._context.run_config, self._context.state = config, self._kept.load()
-        content = self._send(kind, self._records.request(kind, weights, config))
+        content = self._send(kind, self._records.request(kind, weights, config), task.round)
         return self._records.reply(kind, content, weights)
 
     def _own_weights(self) -> Sequence[Any]:
@@ -150,20 +169,20 @@ class FlowerLearner(Learner):
         if not isinstance(self._records, ClientRecords):
             return []
         self._context.run_config = self.config(self._task)
-        content = self._send("get_parameters", RecordDict({"getparametersins.config": ConfigRecord()}))
+        content = self._send("get_parameters", RecordDict({"getparametersins.config": ConfigRecord()}), 0)
         if content["getparametersres.status"]["code"]:
             return []
         found: Sequence[Any] = content["getparametersres.parameters"].to_numpy_ndarrays()
         return found
 
-    def _send(self, kind: str, content: RecordDict) -> RecordDict:
+    def _send(self, kind: str, content: RecordDict, server_round: int) -> RecordDict:
         metadata = Metadata(
             run_id=_NODE,
             message_id="",
             src_node_id=_NODE,
             dst_node_id=_NODE,
             reply_to_message_id="",
-            group_id=str(self._task.round),
+            group_id=str(server_round),
             created_at=time.time(),
             ttl=float("inf"),
             message_type=kind,
