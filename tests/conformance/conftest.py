@@ -7,4 +7,4 @@ import pytest
 # For the second device of JAX, which reads this when it is imported.
 os.environ.setdefault("JAX_NUM_CPU_DEVICES", "2")
 
-pytest.register_assert_rewrite("tests.conformance.suite", "tests.conformance.factors")
+pytest.register_assert_rewrite("tests.conformance.suite", "tests.conformance.factors", "tests.conformance.overlap")

@@ -91,6 +91,11 @@ class ConformanceWithFactors(Conformance):
         assert_close(run.final, continued.train_natively(problem, run.initial, tasks()), tolerance=1e-5)
         assert not {"OptimizerChanged", "NoStepTaken"} & {reason for site in sites for reason in site.warnings.messages}
 
+    @pytest.mark.slow
+    def test_overlap_with_int4(self, tmp_path):
+        """Also with mixed precision: a discarded training must not change the loss scale."""
+        Conformance.test_overlap_with_int4(self.with_factors(mixed=True), tmp_path)
+
     def test_a_training_that_changes_no_weight_gets_a_warning(self):
         learner = self.with_factors(continued=True, rate_factor=0.0).learner(context(), PROBLEMS["regression"])
         learner.train(learner.initial_weights(), replace(tasks()[0], learning_rate=0.0))

@@ -46,15 +46,15 @@ def federate(
 
     def start() -> tuple[Learner, Weights]:
         learner = create(context(folder / "state"))
-        weights = _received(learner.initial_weights())
+        weights = received(learner.initial_weights())
         learner.check_one_batch()
         return learner, weights
 
     learner, initial = start()
-    frozen, weights = _received(learner.frozen_weights()), initial
+    frozen, weights = received(learner.frozen_weights()), initial
     for task in rounds or tasks():
         learner.evaluate_before_training(weights, task)
-        weights = _received(learner.train(weights, task).weights)
+        weights = received(learner.train(weights, task).weights)
         if restarts:
             learner, _ = start()
     model_file = folder / "model.safetensors"
@@ -62,7 +62,7 @@ def federate(
     return Run(initial, weights, learner.evaluate(weights), model_file)
 
 
-def _received(weights: Weights) -> Weights:
+def received(weights: Weights) -> Weights:
     """Read-only copies, like those of a download."""
     copies = {name: np.asarray(array).copy() for name, array in weights.items()}
     for array in copies.values():

@@ -11,7 +11,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from metisfl.wire.codecs import Codec
 from metisfl_learner import Learner, LearnerContext, TrainingTask, Weights
+from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import PROBLEMS, TEST_EXAMPLES, Problem
 from tests.conformance.rounds import federate, tasks
 
@@ -83,6 +85,12 @@ class Conformance:
         run = run_of(problem.name)
         assert_close(restarted.final, run.final, tolerance=0)
         assert dict(restarted.evaluation.metrics) == pytest.approx(dict(run.evaluation.metrics), rel=1e-5, abs=1e-7)
+
+    def test_overlap_equals_the_recurrence_of_ordinary_trainings(self, tmp_path):
+        check_overlap(lambda site: self.learner(site, PROBLEMS["classification"]), tmp_path)
+
+    def test_overlap_with_int4(self, tmp_path):
+        check_overlap(lambda site: self.learner(site, PROBLEMS["regression"]), tmp_path, Codec.INT4)
 
 
 def assert_close(found: Weights, expected: Weights, tolerance: float) -> None:

@@ -2,10 +2,12 @@
 
 import numpy as np
 from flwr.app import ArrayRecord, Message, MetricRecord, RecordDict
+from flwr.client import NumPyClient
 from flwr.clientapp import ClientApp
 
 import metisfl
 from metisfl_learner.adapters.flower import FlowerLearner
+from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import FEATURES, IGNORED, VOCABULARY
 from tests.conformance.suite import Conformance
 
@@ -79,3 +81,14 @@ class TestFlower(Conformance):
 
     def predict(self, problem, model_file):
         return features(problem, problem.test[0]) @ np.stack(list(metisfl.read_model(model_file).values()))
+
+
+def test_with_overlap_a_client_gets_the_same_round_and_settings(tmp_path):
+    class Client(NumPyClient):
+        def fit(self, parameters, config):
+            return [parameters[0] / 2 + config["server_round"] * config["lr"]], 10, {}
+
+        def evaluate(self, parameters, config):
+            return 0.0, 10, {name: config[name] for name in ("server_round", "lr", "batch_size")}
+
+    check_overlap(lambda site: FlowerLearner(site, Client(), [np.zeros(2)]), tmp_path)

@@ -44,6 +44,11 @@ class TestJax(ConformanceWithFactors):
     def with_second_device(self):
         return operator.call
 
+    @pytest.mark.slow
+    def test_overlap_equals_the_recurrence_of_ordinary_trainings(self, tmp_path):
+        """Each of its two learners compiles its steps."""
+        super().test_overlap_equals_the_recurrence_of_ordinary_trainings(tmp_path)
+
     def device_of(self, learner):
         (device,) = {device for leaf in jax.tree.leaves(learner._params) for device in leaf.devices()}
         return f"{device.platform}:{device.id}"

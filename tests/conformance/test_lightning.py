@@ -11,7 +11,8 @@ from lightning.pytorch.strategies import SingleDeviceStrategy
 
 from metisfl_learner.adapters.lightning import LightningLearner
 from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, ConformanceWithFactors
-from tests.conformance.problems import IGNORED
+from tests.conformance.overlap import check_overlap
+from tests.conformance.problems import IGNORED, PROBLEMS
 from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
 from tests.frameworks.lightning_samples import fit, float16
 
@@ -87,3 +88,19 @@ class TestLightning(ConformanceWithFactors):
 
     def expected_metrics(self, problem, outputs):
         return {"loss": problem.metrics(outputs)["loss"]}
+
+
+@pytest.mark.slow
+def test_overlap_with_personal_tensors_accumulated_gradients_and_counters_in_validation(tmp_path):
+    problem = PROBLEMS["classification"]
+
+    class Counting(Module):
+        def validation_step(self, batch, index):
+            super().validation_step(batch, index)
+            self.log_dict({"epochs": float(self.current_epoch), "steps": float(self.global_step)})
+
+    def create(site):
+        data = problem.train, problem.test
+        return LightningLearner(site, Counting(problem), *data, send=["network.1.*"], accumulate_grad_batches=2)
+
+    check_overlap(create, tmp_path)

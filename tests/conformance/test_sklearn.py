@@ -3,8 +3,11 @@
 from dataclasses import replace
 
 import numpy as np
+import pytest
 from scipy.special import logit
-from sklearn.linear_model import LogisticRegression
+from sklearn.cluster import MiniBatchKMeans
+from sklearn.linear_model import LogisticRegression, SGDClassifier
+from sklearn.naive_bayes import GaussianNB
 from sklearn.neural_network import MLPClassifier, MLPRegressor
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
@@ -12,6 +15,7 @@ from sklearn.preprocessing import StandardScaler
 from metisfl import read_model
 from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
 from metisfl_learner.private_training import PrivateTraining
+from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import PROBLEMS, WITHOUT_TOKENS
 from tests.conformance.rounds import LEARNING_RATE, context, federate, tasks
 from tests.conformance.suite import Conformance
@@ -77,3 +81,13 @@ class TestSklearn(Conformance):
         if problem.name == "classification":
             return np.log(probabilities)
         return logit(probabilities[:, 1] if problem.name == "binary" else probabilities)
+
+
+@pytest.mark.parametrize(
+    "estimator",
+    [SGDClassifier(random_state=0), LogisticRegression(), GaussianNB(), MiniBatchKMeans(3, n_init=1, random_state=0)],
+    ids=lambda estimator: type(estimator).__name__,
+)
+def test_overlap_with_other_kinds_of_estimators(estimator, tmp_path):
+    problem = PROBLEMS["classification"]
+    check_overlap(lambda site: SklearnLearner(site, estimator, problem.train, problem.test, range(3)), tmp_path)

@@ -5,6 +5,8 @@ import torch
 
 from metisfl_learner.adapters.torch import TorchLearner
 from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, ConformanceWithFactors
+from tests.conformance.overlap import check_overlap
+from tests.conformance.problems import PROBLEMS
 from tests.conformance.rounds import LEARNING_RATE
 from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
 
@@ -44,3 +46,13 @@ class TestTorch(ConformanceWithFactors):
 
     def predict(self, problem, model_file):
         return published_outputs(network(problem), problem, model_file)
+
+
+def test_overlap_with_personal_tensors_and_dropout(tmp_path):
+    problem = PROBLEMS["classification"]
+
+    def create(site):
+        model = network(problem).insert(3, torch.nn.Dropout(0.2))
+        return TorchLearner(site, model, problem.train, problem.test, send=["1.*"])
+
+    check_overlap(create, tmp_path)
