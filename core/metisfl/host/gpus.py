@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cache
 from itertools import takewhile
 from pathlib import Path
 
@@ -16,12 +17,17 @@ _ROOT = Path("/")
 
 def visible_gpus(environment: Mapping[str, str]) -> list[str]:
     """The GPUs of a process with this environment, each as a value for CUDA_VISIBLE_DEVICES."""
-    count = len(list(_ROOT.glob("dev/nvidia[0-9]*")))
-    # WSL has one device file for the GPUs of all makers, and this library if one is NVIDIA's.
-    if not count and (_ROOT / "dev/dxg").exists() and (_ROOT / "usr/lib/wsl/lib/libcuda.so.1").exists():
-        count = 1
+    count = _count_devices(_ROOT)
     if not count or VISIBLE_GPUS not in environment:
         return [str(index) for index in range(count)]
     # CUDA ignores an invalid entry, such as -1, and all that follow it.
     entries = (entry.strip() for entry in environment[VISIBLE_GPUS].split(","))
     return list(takewhile(lambda entry: entry.isdigit() or entry.startswith(("GPU-", "MIG-")), entries))
+
+
+@cache
+def _count_devices(root: Path) -> int:
+    """Cached, because a simulation asks for each task."""
+    # WSL has one device file for the GPUs of all makers, and this library if one is NVIDIA's.
+    in_wsl = (root / "dev/dxg").exists() and (root / "usr/lib/wsl/lib/libcuda.so.1").exists()
+    return len(list(root.glob("dev/nvidia[0-9]*"))) or int(in_wsl)

@@ -14,7 +14,7 @@ import math
 import sys
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 import ml_dtypes
@@ -46,6 +46,12 @@ _DTYPE_NAMES = {number: name for name, number in _DTYPES.items()}
 def numpy_dtype(name: str) -> np.dtype[Any]:
     """The NumPy dtype for the name of a tensor's dtype. bfloat16 comes from `ml_dtypes`."""
     return _BFLOAT16 if name == "bfloat16" else np.dtype(name)
+
+
+@lru_cache
+def _name_of(dtype: np.dtype[Any]) -> str:
+    """NumPy computes a name anew each time, and has the same one for both byte orders."""
+    return dtype.name if dtype.isnative else dtype.str
 
 
 def is_float(dtype: np.dtype[Any]) -> bool:
@@ -113,7 +119,7 @@ class Layout:
             raise LayoutError(f"not trainable, but not in the model: {sorted(unknown)}")
         return cls(
             tuple(
-                TensorSpec(name, np.asarray(array).dtype.name, tuple(np.shape(array)), name not in frozen)
+                TensorSpec(name, _name_of(np.asarray(array).dtype), tuple(np.shape(array)), name not in frozen)
                 for name, array in arrays.items()
             )
         )
@@ -187,7 +193,7 @@ class Layout:
     @cached_property
     def _offsets(self) -> dict[str, tuple[int, np.dtype[np.generic]]]:
         """Byte offset and dtype of every tensor."""
-        nexts = {(s.dtype.name, s.trainable): s.offset for s in self.segments}
+        nexts = {(_name_of(s.dtype), s.trainable): s.offset for s in self.segments}
         offsets = {}
         for tensor in self.tensors:
             key, dtype = (tensor.dtype, tensor.trainable), numpy_dtype(tensor.dtype)

@@ -61,12 +61,12 @@ class Description:
 def describe(learner: Learner, weights: Weights, evaluator: bool = False, ids: PersonIds | None = None) -> Description:
     """The layout and data sizes of a learner whose `initial_weights()` returned `weights`. An `evaluator` needs
     held-out data, and other learners need training data. Raises LearnerError."""
-    name = type(learner).__name__
+    name, arrays = type(learner).__name__, _arrays("initial_weights()", weights)
     try:
-        layout = Layout.of(_arrays("initial_weights()", weights), learner.not_trainable)
+        layout = Layout.of(arrays, learner.not_trainable)
     except LayoutError as error:
         raise LearnerError(f"{name}.initial_weights(): {error}") from error
-    pack(layout, "initial_weights()", weights)
+    _require_finite("initial_weights()", arrays)
     train = 0 if evaluator else _size(learner, "train_examples", 1)
     test = _size(learner, "test_examples", 1 if evaluator else 0)
     try:
@@ -121,6 +121,11 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
         buffer = layout.pack(arrays, into)
     except LayoutError as error:
         raise LearnerError(f"{source} returned other weights than the model has: {error}") from error
+    _require_finite(source, arrays)
+    return buffer
+
+
+def _require_finite(source: str, arrays: Weights) -> None:
     for name, array in arrays.items():
         if is_float(array.dtype):
             bad = array.size - int(np.count_nonzero(np.isfinite(array)))
@@ -129,7 +134,6 @@ def pack(layout: Layout, source: str, weights: Weights, into: Buffer | None = No
                     f"{source} returned nan or infinity in {bad} of {array.size} values of tensor '{name}'; usual "
                     "causes are a training.learningRate that is too large, and examples with missing or infinite values"
                 )
-    return buffer
 
 
 def training_report(result: TrainingResult, task: TrainingTask, seconds: float) -> pb.TrainingReport:

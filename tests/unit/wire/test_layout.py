@@ -255,3 +255,8 @@ def test_frozen_names_must_exist() -> None:
 def test_unsupported_dtypes_are_named(dtype: str) -> None:
     with pytest.raises(LayoutError, match="tensor 'a' has dtype"):
         Layout.of({"a": np.zeros(2, dtype)})
+
+
+def test_another_byte_order_is_refused() -> None:
+    with pytest.raises(LayoutError, match="tensor 'w' has dtype >f4"):
+        Layout.of({"w": np.zeros(2, ">f4")})
