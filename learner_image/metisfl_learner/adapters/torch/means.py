@@ -27,10 +27,11 @@ class Mean:
     @property
     def total(self) -> Any:
         """The numerator. It is 0 for a mean of no terms, whose value is NaN."""
-        total = _precise(self.value) * self.weight
-        if isinstance(self.weight, Tensor):
-            return total.where(self.weight > 0, 0.0)
-        return total if self.weight else 0.0
+        weight = _precise(self.weight)
+        total = _precise(self.value) * weight
+        if isinstance(weight, Tensor):
+            return total.where(weight > 0, 0.0)
+        return total if weight > 0 else 0.0
 
 
 class WeightedFloat(float):
@@ -65,4 +66,6 @@ def _precise(value: Any) -> Any:
     """A number that many others can be added to. Not every device has float64."""
     if not isinstance(value, Tensor):
         return value
+    if value.is_cpu and value.numel() == 1:
+        return value.item()  # much faster to compute with, and there is no device to wait for
     return value.detach().to(torch.float64 if value.device.type in ("cpu", "cuda") else torch.float32)
