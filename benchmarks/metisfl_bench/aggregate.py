@@ -20,10 +20,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.logs import logger
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.wire.codecs import Codec, Encoding
+from metisfl.wire.frames import ChunkFrame
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import CHUNK_BYTES
+from metisfl.wire.reassembly import Reassembly
+from metisfl.wire.sections import Sections
 from metisfl.wire.transport import LOSSLESS
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.machine import last_level_cache_bytes
@@ -37,7 +41,9 @@ from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import MeanOptions
 from metisfl_controller.cpus import available_cpus
-from metisfl_controller.transfers.staging import Slot, StagingPool
+from metisfl_controller.rounds.values.tasks import Kind, TaskId
+from metisfl_controller.transfers.staging import StagingPool
+from metisfl_controller.transfers.uploads import Upload
 
 SEED = 20231101
 _PIECE = 1 << 20
@@ -148,21 +154,17 @@ async def _as_they_arrive(
     engine = Engine(threads)
     await engine.ready()
     plan = MemoryPlan.of(1 << 62, layout, encoding.nbytes, sums_bytes(layout))
-    search = Search(encoding)
+    sections, searches, task = Sections.of(encoding), [Search(encoding)], TaskId("bench", 1, Kind.TRAIN, 0, "a-0", 1)
 
     async def upload(pool: StagingPool, model: Buffer, weight: float) -> None:
-        received, sound = 0, True
-        slot: Slot = pool.request(lambda: received)
+        arriving = Reassembly(model.nbytes)
+        slot = pool.request(lambda: arriving.received)
+        staged = Upload(task, sections, arriving, slot, searches, pb.TrainingReport())
         await slot.admitted
         for start in range(0, model.nbytes, CHUNK_BYTES):
-            data = model.data[start : start + CHUNK_BYTES]
-            stop = start + len(data)
-            writing = slot.write(start, data)
-            if writing is not None:
-                await writing
-            sound = sound and writing is None and not search.finds(slot.buffer, start, stop)
-            received = stop
-        assert sound or await engine.flaw(encoding, slot.buffer) is None
+            await staged.take(ChunkFrame(0, start, model.data[start : start + CHUNK_BYTES], checksum=0))
+        await staged.settled()
+        assert staged.sound or await engine.flaw(encoding, slot.buffer) is None
         await engine.fold(Staged(slot.buffer, weight))
         slot.leave()
 

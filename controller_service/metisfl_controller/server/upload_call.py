@@ -108,7 +108,12 @@ class UploadCall:
                         raise message
                     if message.WhichOneof("part") != "finish":
                         raise UploadError("a header must be sent once, as the first message")
-                    upload.arriving.finish(message.finish)
+                    stall.reschedule(None)
+                    await upload.settled()
+                    # A stream that has taken over in the meantime may overwrite the data.
+                    attempt.check_not_taken_over(upload)
+                    upload.finish(message.finish)
+                    return
                 except (UploadError, FrameError) as error:
                     # Data that were damaged during the transfer can be sent again, so the task stays open.
                     attempt.start_again(upload)
@@ -116,11 +121,6 @@ class UploadCall:
                 except OSError:
                     attempt.start_again(upload)
                     raise
-                stall.reschedule(None)
-                await attempt.settled(upload)
-                # A stream that has taken over in the meantime may overwrite the data.
-                attempt.check_not_taken_over(upload)
-                return
         raise UploadError("the stream ended before the upload was complete")
 
     def _receipt(self, outcome: pb.Outcome.ValueType, message: str) -> pb.UploadResponse:

@@ -15,6 +15,7 @@ from typing import BinaryIO
 from metisfl.host.durability import sync
 from metisfl.host.platforms import reserve, sync_data
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
 from metisfl.wire.frames import ChunkFrame
 from metisfl.wire.layout import LayoutError
 from metisfl.wire.reassembly import Reassembly
@@ -46,12 +47,17 @@ class FrozenUpload:
         self._unsynced = 0
 
     async def take(self, chunk: ChunkFrame) -> None:
-        """Write the next chunk. Raises FrameError if it is another one, and OSError if the disk fails."""
+        """Write the next chunk. Raises FrameError if it is another one or damaged, and OSError if the disk fails."""
+        chunk.verify()
         self.arriving.take(chunk)
         await asyncio.to_thread(self._write, chunk)
 
     async def settled(self) -> None:
         """Wait until all received data have been written."""
+
+    def finish(self, message: model_pb2.Finish) -> None:
+        """Raises FrameError unless the file has exactly what was sent."""
+        self.arriving.finish(message)
 
     def _write(self, chunk: ChunkFrame) -> None:
         if chunk.offset == 0:  # also when all had to come again

@@ -16,9 +16,11 @@ from typing import TypeVar
 
 from metisfl.logs import ContextLogger
 from metisfl.wire.layout import Buffer, aligned_zeros
+from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import PREFIX, WRITTEN_BACK_BYTES, MappedFile
 from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers.admission import Admission, Admit, Decision, MoveToFile, Use
+from metisfl_controller.transfers.copier import BATCH, Copier
 from metisfl_controller.transfers.load import LoadMeter
 
 T = TypeVar("T")
@@ -45,6 +47,8 @@ class Slot:
     """
 
     buffer: Buffer
+    copier: Copier | None = None
+    """Set while a large upload is in memory. It does all writes then, instead of `write`."""
 
     def __init__(self, pool: StagingPool, received: Callable[[], int]) -> None:
         self.admitted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -72,6 +76,11 @@ class Slot:
         """Write in a thread, after earlier writes, and only if those succeeded."""
         self._pending = asyncio.ensure_future(self._write_after(self._pending, writing))
         return self._pending
+
+    def stop_copying(self) -> None:
+        """Writes that begin from now on follow those of the copier."""
+        if self.copier is not None:
+            self._pending, self.copier = asyncio.ensure_future(self.copier.caught_up()), None
 
     async def _write_after(self, before: asyncio.Future[None] | None, writing: Callable[[], None]) -> None:
         if before is not None:
@@ -119,6 +128,7 @@ class StagingPool:
 
     def __init__(self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger) -> None:
         self.plan = plan
+        self._copier = Copier() if plan.slot_bytes > BATCH * CHUNK_BYTES else None
         self._executor = executor
         self._directory = directory
         self._log = log
@@ -227,7 +237,7 @@ class StagingPool:
         if memory is None:
             self._make_file(slot, self._admit_to_file, self._reject)
         else:
-            slot.buffer = memory
+            slot.buffer, slot.copier = memory, self._copier
             slot.admitted.set_result(None)
 
     def _admit_to_file(self, slot: Slot, file: MappedFile) -> None:
@@ -291,6 +301,7 @@ class StagingPool:
             file.close()
             self._admission.stays(slot)
             return
+        slot.stop_copying()
         memory, arrived = slot.buffer, slot.received()
         slot.file, slot.buffer = file, file.buffer
         copied = slot.begin(lambda: file.write(0, memory.data[:arrived]))

@@ -6,10 +6,14 @@ import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
+
+import numpy as np
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.frames import ChunkFrame
+from metisfl.proto.v1 import model_pb2
+from metisfl.wire.frames import ChunkFrame, FrameError
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import Sections
@@ -43,14 +47,26 @@ class Upload:
     validation: asyncio.Task[tuple[pb.Outcome.ValueType, str]] | None = None
     """Set when the upload is complete. From then on, nothing is written to its slot, and all streams get this
     result."""
+    _damage: Exception | None = None
+    """Why the copier could not store a chunk."""
 
     async def settled(self) -> None:
-        """Return when all received data have been stored. Raises OSError if the disk fails."""
-        await self.slot.settled()
+        """For the stream that sends it: wait until all received data have been stored. Raises OSError."""
+        stream = self.stream
+        if self.slot.copier is not None:
+            await self.slot.copier.caught_up()
+        # The disk's error is only raised once, so leave it to a stream that has taken over in the meantime.
+        if self.stream is stream:
+            await self.slot.settled()
 
     async def take(self, chunk: ChunkFrame) -> None:
-        """Store a chunk, without waiting if the upload is in memory. Raises FrameError if it is not the next one, and
-        OSError if the disk fails."""
+        """Store a chunk. Raises FrameError if it is not the next one, and OSError if the disk fails. The FrameError for
+        a damaged chunk may only come from `finish`."""
+        if self.slot.copier is not None:
+            self.arriving.take(chunk)
+            await self.slot.copier.add(partial(self._store_in_thread, chunk, self.slot.buffer))
+            return
+        chunk.verify()
         self.arriving.take(chunk)
         start, stop = chunk.offset, chunk.offset + len(chunk.data)
         section = self.sections.starts[chunk.section]
@@ -60,6 +76,25 @@ class Upload:
             await writing
         elif self.searches[chunk.section].finds(self.slot.buffer[section:], start, stop):
             self.sound = False
+
+    def finish(self, message: model_pb2.Finish) -> None:
+        """Call it after `settled`. Raises FrameError unless the slot has exactly what was sent."""
+        if (damage := self._damage) is not None:
+            self._damage = None
+            self.arriving.start_again()
+            raise FrameError(str(damage)) from damage
+        self.arriving.finish(message)
+
+    def _store_in_thread(self, chunk: ChunkFrame, buffer: Buffer) -> None:
+        try:
+            chunk.verify()
+            start, stop = chunk.offset, chunk.offset + len(chunk.data)
+            section = buffer[self.sections.starts[chunk.section] :]
+            section[start:stop] = np.frombuffer(chunk.data, np.uint8)  # NumPy releases the interpreter lock
+            if self.searches[chunk.section].finds(section, start, stop, unlocked=True):
+                self.sound = False
+        except Exception as error:  # noqa: BLE001 - `finish` raises it
+            self._damage = error
 
 
 @dataclass(frozen=True)

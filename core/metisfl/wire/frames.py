@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Generic, Self, TypeAlias, TypeVar
 
 import xxhash
@@ -50,6 +50,13 @@ class ChunkFrame:
     checksum: int
     packed: int | None = None
     """Size of the payload on the wire, if it was compressed."""
+    verified: bool = True
+    """False if the decoder has left it to the receiver to call `verify`."""
+
+    def verify(self) -> None:
+        """Raises FrameError if the data do not match the checksum."""
+        if not self.verified and checksum(self.data) != self.checksum:
+            raise FrameError(f"the chunk at offset {self.offset} of section {self.section} does not match its checksum")
 
     @property
     def payload(self) -> int:
@@ -73,7 +80,7 @@ class PackedChunk:
             data = unpack(self.data)
         except CompressionError as error:
             raise FrameError(f"not a chunk: {error}") from error
-        return _checked(ChunkFrame(self.section, self.offset, data, self.checksum, len(self.data)))
+        return _verified(ChunkFrame(self.section, self.offset, data, self.checksum, len(self.data), verified=False))
 
 
 Chunk: TypeAlias = ChunkFrame | PackedChunk
@@ -125,19 +132,19 @@ def encode_section(section: int, content: memoryview, start: int = 0, packer: Zs
         yield encode_chunk(section, offset, content[offset : offset + CHUNK_BYTES], packer)
 
 
-def decoder(message: type[M]) -> Callable[[bytes], M | Chunk | FrameError]:
+def decoder(message: type[M], *, verify: bool = True) -> Callable[[bytes], M | Chunk | FrameError]:
     """A deserialiser for a stream message. It returns a ChunkFrame or PackedChunk for chunks, the protobuf message for
-    others, and a FrameError for invalid bytes and chunks with a wrong checksum."""
+    others, and a FrameError for invalid bytes and, with `verify`, for chunks with a wrong checksum."""
 
     def decode(wire: bytes) -> M | Chunk | FrameError:
         try:
-            if (chunk := _read_chunk(memoryview(wire))) is not None:
-                return chunk
-            parsed = message.FromString(wire)
-            if not parsed.HasField("chunk"):
-                return parsed
-            found = parsed.chunk
-            return _received(found.section, found.offset, found.checksum, found.compression, memoryview(found.data))
+            if (chunk := _read_chunk(memoryview(wire))) is None:
+                parsed = message.FromString(wire)
+                if not parsed.HasField("chunk"):
+                    return parsed
+                part = parsed.chunk
+                chunk = _received(part.section, part.offset, part.checksum, part.compression, memoryview(part.data))
+            return _verified(chunk) if verify and isinstance(chunk, ChunkFrame) else chunk
         except FrameError as error:
             return error
         except DecodeError as error:
@@ -208,13 +215,12 @@ def _received(section: int, offset: int, block_checksum: int, compression: int, 
         return PackedChunk(section, offset, data, block_checksum)
     if compression != model_pb2.COMPRESSION_NONE:
         raise FrameError(f"a chunk has compression {compression}, which is unknown")
-    return _checked(ChunkFrame(section, offset, data, block_checksum))
+    return ChunkFrame(section, offset, data, block_checksum, verified=False)
 
 
-def _checked(chunk: ChunkFrame) -> ChunkFrame:
-    if checksum(chunk.data) != chunk.checksum:
-        raise FrameError(f"the chunk at offset {chunk.offset} of section {chunk.section} does not match its checksum")
-    return chunk
+def _verified(chunk: ChunkFrame) -> ChunkFrame:
+    chunk.verify()
+    return replace(chunk, verified=True)
 
 
 def _varint(value: int) -> bytes:

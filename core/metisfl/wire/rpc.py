@@ -145,7 +145,7 @@ UPLOAD = Method(
     True,
     True,
     frames.encode,
-    frames.decoder(pb.UploadRequest),
+    frames.decoder(pb.UploadRequest, verify=False),  # the controller does that in a thread
     _plain,
     pb.UploadResponse.FromString,
 )

@@ -356,3 +356,19 @@ async def test_a_round_without_some_of_its_learners_is_committed_in_order(traini
         await players[1].delivers(tasks[1], {"w": LARGE["w"] + 4})
         await players[1].task("TRAIN")
         np.testing.assert_array_equal((await players[1].model(1))["w"], LARGE["w"] + 3)
+
+
+async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any) -> None:
+    arrays = {"w": np.arange(1_500_000, dtype=np.float32)}
+    async with training(arrays=arrays) as (_, (player,), (task,)):
+        buffer = player.layout.pack(arrays)
+        call = await begun(player, task, buffer)
+        damaged = bytearray(_chunk(buffer, 1).SerializeToString())
+        damaged[-1] ^= 1
+        await call.send(bytes(damaged))
+        with pytest.raises(grpc.aio.AioRpcError, match="does not match its checksum") as error:
+            await end(call, buffer, 2 * CHUNK_BYTES)
+        assert error.value.code() is grpc.StatusCode.DATA_LOSS
+        await player.delivers(task)
+        await player.task("TRAIN")
+        np.testing.assert_array_equal((await player.model(1))["w"], arrays["w"])

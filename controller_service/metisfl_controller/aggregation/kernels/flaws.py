@@ -107,6 +107,11 @@ def _flawed_here(search, *arguments):  # type: ignore[no-untyped-def]
 
 
 @njit(nogil=True, cache=True)
+def _flawed_unlocked(search, *arguments):  # type: ignore[no-untyped-def]
+    return call(search, arguments)
+
+
+@njit(nogil=True, cache=True)
 def _count_alone(*arguments):  # type: ignore[no-untyped-def]
     return _count_blocks(*arguments)
 
@@ -121,6 +126,7 @@ def _count_together(workers, *arguments):  # type: ignore[no-untyped-def]
 
 _ADDRESS_OF = Form(address_of, np.empty(0, np.uint8))
 _HERE = Form(_flawed_here, _SEARCH, kinds.FLOAT32, 0, 0, 0, 0)
+_UNLOCKED = Form(_flawed_unlocked, _SEARCH, kinds.FLOAT32, 0, 0, 0, 0)
 _COUNT = Blockwise(_count_alone, _count_together, 0, kinds.FLOAT32, 0, 0)
 
 
@@ -140,23 +146,23 @@ class Search:
         too_large = f"a scale of {self._encoding.codec} is so large that its values leave the range of float32"
         return self._encoding.flaw(content) or too_large
 
-    def finds(self, content: Buffer, start: int, stop: int) -> bool:
+    def finds(self, content: Buffer, start: int, stop: int, *, unlocked: bool = False) -> bool:
         """Whether there is a flaw in bytes `start` … `stop`, which are borders of elements. All earlier bytes must have
         been received. Runs in the calling thread: for 1 MiB that was just written, this takes about as long as copying
-        it.
+        it. `unlocked`: release the interpreter lock, which is for other threads than the event loop's.
 
         Also returns True if the search has not been compiled yet, because this thread must not wait for that.
         """
         kinds.require(content, stop, "a part of an upload")
-        if not _HERE.compiled:
+        if not (_HERE.compiled and _UNLOCKED.compiled):
             return True
-        address = address_of(content)
+        address, flawed = address_of(content), _flawed_unlocked if unlocked else _flawed_here
         for plane in self._planes:
             first = max(0, start - plane.offset) // plane.width
             last = min(plane.elements, (stop - plane.offset) // plane.width)
             if first < last:
                 arguments = (address + plane.offset, plane.bound, first, last - first)
-                if _flawed_here(_SEARCH.address, plane.kind, *arguments):
+                if flawed(_SEARCH.address, plane.kind, *arguments):
                     return True
         return False
 
@@ -190,5 +196,5 @@ def _has_flaw(plane: _Plane, content: Buffer) -> bool:
 
 def kernels(encoding: Encoding) -> Iterator[Kernel]:
     """The kernels for searching uploads with this encoding."""
-    yield from (_ADDRESS_OF, _SEARCH, _HERE)
+    yield from (_ADDRESS_OF, _SEARCH, _HERE, _UNLOCKED)
     yield from _COUNT.forms(max((plane.elements for plane in _planes(encoding)), default=0))

@@ -103,7 +103,7 @@ class SwarmSummation(ClearSummation):
         upload.slot.set_use(Use.IN_USE)
         self._readers[task] += 1
         try:
-            await upload.settled()
+            await upload.slot.settled()
             yield update_download(task.base_version, upload.sections, upload.slot.buffer)
         finally:
             self._readers[task] -= 1
@@ -116,6 +116,6 @@ class SwarmSummation(ClearSummation):
         assert isinstance(commit.before_finish, swarm.TakeMerged)
         self._merger = ""
         upload = self._uploads.of(commit.before_finish.task)
-        await upload.settled()
+        await upload.slot.settled()
         self._rule.version = self._uploads.keep(upload)
         del self._versions.accepted[upload.task]
