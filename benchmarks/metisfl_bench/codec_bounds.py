@@ -1,4 +1,4 @@
-"""The error bounds of the codecs as docs/training/codecs.md states them, without any code of the codecs."""
+"""The error bounds of the codecs as the docstrings of metisfl.wire.codecs state them, without any of its code."""
 
 from __future__ import annotations
 
