@@ -8,9 +8,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
+import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -22,6 +26,7 @@ from benchmarks.experiments.runs import LIMIT_SECONDS, ROOT
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 
 WARM_UP_ROUNDS = 3
+SAMPLES_PER_SECOND = 200
 SETTINGS = {"encryption in gRPC's threads": {}, "encryption on the loop": {"GRPC_EXPERIMENTS": ""}}
 
 
@@ -44,6 +49,41 @@ class Idle(Learner):
 
 def measure(learners: int, parameters: int, rounds: int, variables: dict[str, str]) -> list[float]:
     """For each round: seconds, and CPU seconds of the controller and of its event loop. Then its peak memory in MB."""
+    with _running(learners, parameters, rounds, variables) as (run, folder):
+        before = _clocks(_controller_after(run, folder, WARM_UP_ROUNDS))
+        controller = _controller_after(run, folder, WARM_UP_ROUNDS + rounds)
+        each = [(now - then) / rounds for now, then in zip(_clocks(controller), before, strict=True)]
+        peak = Path(f"/proc/{controller.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
+        return [*each, int(peak) * 1024 / 1e6]
+
+
+def measure_lock(learners: int, parameters: int, rounds: int, py_spy: str) -> float:
+    """Seconds of a round in which a thread of the controller holds the interpreter's lock.
+
+    A thread also holds it while it waits for a core, so the learners get the lowest priority.
+    """
+    with _running(learners, parameters, rounds, {}) as (run, folder):
+        controller = _controller_after(run, folder, WARM_UP_ROUNDS)
+        for thread in (thread for child in run.children() if child != controller for thread in child.threads()):
+            os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
+        options = ["--gil", "--idle", "--nonblocking", "--format", "raw", "--output", "samples"]
+        command = [py_spy, "record", *options, "--rate", str(SAMPLES_PER_SECOND), "--pid", str(controller.pid)]
+        with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as sampler:
+            try:
+                _controller_after(run, folder, WARM_UP_ROUNDS + rounds)
+            finally:
+                sampler.send_signal(signal.SIGINT)
+            output = sampler.communicate(timeout=LIMIT_SECONDS)[0]
+    if (counts := re.search(r"Samples: (\d+) Errors: (\d+)", output)) is None:
+        raise click.ClickException(f"py-spy has taken no samples: {output}")
+    # A sample fails if a stack changes while it is read, and then a thread holds the lock, too.
+    return sum(map(int, counts.groups())) / SAMPLES_PER_SECOND / rounds
+
+
+@contextmanager
+def _running(
+    learners: int, parameters: int, rounds: int, variables: dict[str, str]
+) -> Iterator[tuple[psutil.Popen, Path]]:
     spec = {
         "learner": {"entrypoint": f"{__package__}.event_loop:Idle", "parameters": {"size": str(parameters)}},
         "learnerGroups": [{"name": "sites", "replicas": learners}],
@@ -56,11 +96,7 @@ def measure(learners: int, parameters: int, rounds: int, variables: dict[str, st
         environment = os.environ | variables | {"PYTHONPATH": str(ROOT)}
         run = psutil.Popen(command, cwd=folder, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
-            before = _clocks(_controller_after(run, Path(folder), WARM_UP_ROUNDS))
-            controller = _controller_after(run, Path(folder), WARM_UP_ROUNDS + rounds)
-            each = [(now - then) / rounds for now, then in zip(_clocks(controller), before, strict=True)]
-            peak = Path(f"/proc/{controller.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
-            return [*each, int(peak) * 1024 / 1e6]
+            yield run, Path(folder)
         finally:
             run.terminate()
             run.wait(LIMIT_SECONDS)
@@ -85,7 +121,8 @@ def _clocks(controller: psutil.Process) -> tuple[float, float, float]:
 @click.option("--parameters", default=10_000_000, show_default=True)
 @click.option("--rounds", default=10, show_default=True)
 @click.option("--runs", default=3, show_default=True, help="Of each setting, in turn. The median is shown.")
-def main(learners: int, parameters: int, rounds: int, runs: int) -> None:
+@click.option("--py-spy", metavar="PROGRAM", help="Also sample the interpreter's lock with it, in further runs.")
+def main(learners: int, parameters: int, rounds: int, runs: int, py_spy: str | None) -> None:
     """Measure the controller's threads. Linux only."""
     found: dict[str, list[list[float]]] = {name: [] for name in SETTINGS}
     for run in range(1, runs + 1):
@@ -99,6 +136,9 @@ def main(learners: int, parameters: int, rounds: int, runs: int) -> None:
             f"{name}: round {seconds:.2f} s, controller {whole:.2f} CPU s and {memory:.0f} MB; "
             f"the event loop has a share of {loop / whole:.2f}, and allows {gigabits / loop:.1f} Gbit/s"
         )
+    if py_spy:
+        held = np.median([measure_lock(learners, parameters, rounds, py_spy) for _ in range(runs)])
+        click.echo(f"the interpreter's lock is held for {held:.2f} s a round, and allows {gigabits / held:.1f} Gbit/s")
 
 
 if __name__ == "__main__":

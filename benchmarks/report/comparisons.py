@@ -82,7 +82,7 @@ def round_factors(rounds: Comparison, setup: plan.Setup) -> list[float | None]:
 
 
 def others_rounds(rounds: Comparison) -> str:
-    """The times of the other systems at the sizes that any of them has, and the commit of each one's newest run."""
+    """The times of the other systems at the sizes that any of them has."""
     sizes = {
         label: size
         for label, size in SIZES.items()
@@ -91,12 +91,11 @@ def others_rounds(rounds: Comparison) -> str:
     rows = [
         [
             name(setup.system, setup.words),
-            next((run.commit for run in rounds.runs if _entries(run, of(setup))), None) or MISSING,
             *(words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in sizes.values()),
         ]
         for setup in plan.OTHERS_ROUNDS
     ]
-    return words.table(["System", "Run", *sizes], rows, left=2)
+    return words.table(["System", *sizes], rows)
 
 
 def aggregation(means: Comparison) -> str:

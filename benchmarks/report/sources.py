@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,11 +23,16 @@ class _Source(NamedTuple):
     machine: str
 
 
-def table(results: Path) -> str:
-    """One row for all results that have the same source, the newest first."""
+def describe(results: Path) -> str:
+    """A sentence if all results have the same source. Otherwise, a table with a row for each, the newest first."""
     found: dict[_Source, list[str]] = {}
     for source, what in [*_of_suite(results), *_of_comparisons(results)]:
         found.setdefault(source, []).append(what)
+    if len(found) == 1:
+        (source,) = found
+        peers = [name for what in found[source] for name in re.findall(r"\w+ \d[\w.]+", what)]
+        others = f" The other systems were {', '.join(dict.fromkeys(peers))}." if peers else ""
+        return f"All figures are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
     rows = [[", ".join(found[source]), *source] for source in sorted(found, reverse=True)]
     return words.table(["Results", "Day", "Commit", "Machine"], rows, left=4) if rows else words.NOT_MEASURED
 

@@ -125,7 +125,7 @@ def test_another_system_is_compared_with_this_project_in_the_same_run() -> None:
     )
 
     assert row(comparisons.own_rounds(rounds), compared.DEFAULT.words)[1:] == ["—", "—", "100 ms", "—", "—"]
-    assert row(comparisons.others_rounds(rounds), "Flower: simulation engine")[1:] == ["0123abc", "9 s"]
+    assert row(comparisons.others_rounds(rounds), "Flower: simulation engine")[1:] == ["9 s"]
     assert comparisons.round_factors(rounds, samples.SETUPS["nvflare"]) == [None, None, 12, None, None]
     assert not any(comparisons.round_factors(rounds, samples.SETUPS["flower"]))
 
@@ -138,13 +138,23 @@ def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> No
     newer.commit = "fff0000"
     write_runs(file_of(tmp_path, "round"), [newer, samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
 
-    table = sources.table(tmp_path)
+    table = sources.describe(tmp_path)
 
     machine = "Some CPU, 2 cores, 8.0 GiB, Linux 6.1, Python 3.11.7"
     assert row(table, "`fanin`, `large-200x10M`")[1:] == ["2026-01-02", "abc1234", machine]
     assert row(table, "`lines-4x10M`")[2] == "def5678"
     assert row(table, "`compare-round` (metisfl-operator, flwr 1.42.0)")[2] == "fff0000"
     assert row(table, "`compare-round` (nvflare 2.9.0)")[1:] == ["2026-01-31", "0123abc", machine]
+
+
+def test_results_of_one_commit_need_no_table(tmp_path: Path) -> None:
+    write_runs(file_of(tmp_path, "round"), [samples.rounds(metisfl=0.2, flower=2.0, nvflare=3.0)])
+    write_runs(file_of(tmp_path, "rules"), [samples.rules()])
+
+    assert sources.describe(tmp_path) == (
+        "All figures are from commit 0123abc, on 2026-01-31. The machine: Some CPU, 2 cores, 8.0 GiB, Linux 6.1, "
+        "Python 3.11.7. The other systems were flwr 1.42.0, nvflare 2.9.0."
+    )
 
 
 def test_plots_are_the_same_for_the_same_results_and_lie_beside_the_page(tmp_path: Path) -> None:
