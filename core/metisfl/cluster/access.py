@@ -11,7 +11,7 @@ from typing import Any, BinaryIO
 from urllib.parse import urlencode
 
 from kubernetes import client, config
-from kubernetes.config import incluster_config, kube_config
+from kubernetes.config import incluster_config
 from kubernetes.config.config_exception import ConfigException
 from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
@@ -171,17 +171,18 @@ class Stream:
 def connect(context: str | None, namespace: str | None) -> Cluster:
     """The cluster of a kubeconfig context, by default the current context and its namespace. In a pod without a
     kubeconfig, the pod's cluster, ServiceAccount and namespace, as with kubectl. Raises ClusterError."""
-    kubeconfigs = kube_config.KUBE_CONFIG_DEFAULT_LOCATION.split(os.pathsep)
-    has_kubeconfig = any(file and Path(file).expanduser().exists() for file in kubeconfigs)
+    # The client library only reads this variable when it is imported, and a notebook may set it later.
+    files = os.environ.get("KUBECONFIG") or "~/.kube/config"
+    has_kubeconfig = any(file and Path(file).expanduser().exists() for file in files.split(os.pathsep))
     if context is None and not has_kubeconfig and os.environ.get(incluster_config.SERVICE_HOST_ENV_NAME):
         return _of_this_pod(namespace)
     try:
-        contexts, active = config.list_kube_config_contexts()
+        contexts, active = config.list_kube_config_contexts(files)
         chosen = active if context is None else next((c for c in contexts if c["name"] == context), None)
         if chosen is None:
             names = ", ".join(sorted(c["name"] for c in contexts)) or "none"
             raise ClusterError(f"the kubeconfig has no context '{context}'; it has: {names}")
-        api = config.new_client_from_config(context=chosen["name"])
+        api = config.new_client_from_config(files, context=chosen["name"])
     except ConfigException as error:
         told = str(error).rstrip(". ")
         raise ClusterError(f"no usable kubeconfig: {told}; set KUBECONFIG or choose a --context") from error

@@ -282,7 +282,6 @@ class Tiny:
 def restricted_lab(operator: Operator, kubectl: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
     """A namespace for one test, which only admits restricted pods. The product's commands use this cluster."""
     monkeypatch.setenv("KUBECONFIG", str(kubectl.kubeconfig))
-    monkeypatch.setattr(config.kube_config, "KUBE_CONFIG_DEFAULT_LOCATION", str(kubectl.kubeconfig))
     with _namespace(kubectl) as name:
         kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
         yield Lab(kubectl, name)

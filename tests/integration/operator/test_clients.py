@@ -11,7 +11,6 @@ import pytest
 import yaml
 from click.testing import CliRunner
 from helm_python import Chart
-from kubernetes import config
 
 import metisfl
 from metisfl.api import FederationState
@@ -44,7 +43,7 @@ def in_a_pod(namespace: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     (folder / "ca.crt").write_bytes(namespace.server.ca.read_bytes())
     (folder / "namespace").write_text(namespace.name)
     monkeypatch.setattr(access, "_SERVICE_ACCOUNT", folder)
-    monkeypatch.setattr(config.kube_config, "KUBE_CONFIG_DEFAULT_LOCATION", str(tmp_path / "no-kubeconfig"))
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "no-kubeconfig"))
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(urlsplit(namespace.server.url).port))
     monkeypatch.delenv("POD_NAMESPACE", raising=False)
@@ -67,7 +66,7 @@ def test_a_pod_submits_with_its_service_account(in_a_pod: Path, namespace: Any, 
 
 
 def test_a_kubeconfig_wins_in_a_pod(in_a_pod: Path, namespace: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(config.kube_config, "KUBE_CONFIG_DEFAULT_LOCATION", str(namespace.server.kubeconfig))
+    monkeypatch.setenv("KUBECONFIG", str(namespace.server.kubeconfig))
     assert access.connect(None, None).context == "metisfl-test"
 
 
@@ -94,10 +93,8 @@ def test_logs_outlast_the_pods(in_a_pod: Path, world: World, monkeypatch: pytest
     world.start()
     world.space.pod_says("demo-a-1", restartCount=1, state={"running": {}})
     labels = world.space.get("pods", "demo-a-0")["metadata"]["labels"] | {"metisfl.dev/group": "site"}
-    world.space.create(
-        "pods",
-        {"metadata": {"name": "site-0", "labels": labels}, "spec": {"containers": [{"name": "learner", "image": "x"}]}},
-    )
+    pod = {"containers": [{"name": "learner", "image": "x"}], "automountServiceAccountToken": False}
+    world.space.create("pods", {"metadata": {"name": "site-0", "labels": labels}, "spec": pod})
     world.space.pod_runs("site-0")
     assert read == []
     world.controller.says(FederationState.FAILED, reason="QuorumNotReached")

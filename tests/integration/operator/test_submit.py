@@ -18,7 +18,7 @@ from tests.waiting import eventually
 
 @pytest.fixture
 def folder(control_plane: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    monkeypatch.setattr("kubernetes.config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION", str(control_plane.kubeconfig))
+    monkeypatch.setenv("KUBECONFIG", str(control_plane.kubeconfig))
     files = {"federation.yaml": FEDERATION.replace("clinic", "demo"), "learner.py": "", "requirements.txt": "click"}
     for name, text in files.items():
         (tmp_path / name).write_text(text)

@@ -45,7 +45,6 @@ def metisfl(server: ApiServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         )
     )
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
-    monkeypatch.setattr("kubernetes.config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION", str(kubeconfig))
 
     def run(*arguments: str) -> Result:
         result = CliRunner().invoke(main, list(arguments))

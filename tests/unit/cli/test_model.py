@@ -116,7 +116,7 @@ def test_an_unknown_context_is_told_with_those_there_are(get: Callable[..., Resu
 def test_without_a_kubeconfig_the_way_to_one_is_told(
     get: Callable[..., Result], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kubernetes.config.kube_config.KUBE_CONFIG_DEFAULT_LOCATION", "/does/not/exist")
+    monkeypatch.setenv("KUBECONFIG", "/does/not/exist")
     result = get()
     assert result.exit_code == 1
     assert "set KUBECONFIG or choose a --context" in result.output
