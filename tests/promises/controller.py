@@ -204,6 +204,8 @@ class _Controller:
             await context.write(pb.UploadResponse(grant=pb.Grant(offsets=[0] * len(first.header.sections))))
             content = bytearray()
             while isinstance(chunk := await anext(requests), frames.Chunk):
-                content += (chunk.unpacked() if isinstance(chunk, frames.PackedChunk) else chunk).data
+                frame = chunk.unpacked() if isinstance(chunk, frames.PackedChunk) else chunk
+                frame.verify()
+                content += frame.data
             await context.write(pb.UploadResponse(receipt=pb.Receipt(outcome=pb.OUTCOME_ACCEPTED)))
             self._record("upload", first.header, content)

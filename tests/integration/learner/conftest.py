@@ -258,6 +258,7 @@ class FakeController:
         while isinstance(message := await anext(requests), Chunk):
             if isinstance(message, PackedChunk):
                 message = message.unpacked()
+            message.verify()
             assert message.offset == len(parts[message.section])
             parts[message.section] += message.data
             taken += len(message.data)
