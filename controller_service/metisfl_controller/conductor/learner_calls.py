@@ -280,8 +280,10 @@ class LearnerCalls:
         attempt.learner.last_seen = self._conductor.clock()
 
     async def finish_upload(self, upload: Arriving) -> tuple[pb.Outcome.ValueType, str]:
-        """All data have been stored. Returns the outcome and the text for the receipt. Raises OSError."""
+        """All data have been stored. Returns the outcome and the text for the receipt. Raises OSError, and FrameError
+        if a chunk could not be stored and the caller has not called `upload.finish`."""
         if isinstance(upload, Upload):
+            upload.check_stored()
             return await self._conductor.validator.validate(upload)
         if (flaw := await self._conductor.frozen.finish(upload)) is None:
             return pb.OUTCOME_ACCEPTED, ""

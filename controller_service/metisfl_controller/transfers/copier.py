@@ -18,10 +18,12 @@ Job = Callable[[], None]
 
 
 class Copier:
-    """Use it from the event loop. Its thread starts with the first batch, and ends with this object."""
+    """Use it from the event loop. Its thread starts and ends with this object."""
 
     def __init__(self) -> None:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="copier")
+        # If the thread failed to start with the first batch, those chunks would already count as received.
+        self._executor.submit(_run, [])
         self._batch: list[Job] = []
         self._last: asyncio.Future[None] | None = None
         self._before_last: asyncio.Future[None] | None = None

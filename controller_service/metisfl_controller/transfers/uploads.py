@@ -79,11 +79,15 @@ class Upload:
 
     def finish(self, message: model_pb2.Finish) -> None:
         """Call it after `settled`. Raises FrameError unless the slot has exactly what was sent."""
+        self.check_stored()
+        self.arriving.finish(message)
+
+    def check_stored(self) -> None:
+        """Call it after `settled`. Raises FrameError if a chunk was not stored. Then all have to be sent again."""
         if (damage := self._damage) is not None:
             self._damage = None
             self.arriving.start_again()
             raise FrameError(str(damage)) from damage
-        self.arriving.finish(message)
 
     def _store_in_thread(self, chunk: ChunkFrame, buffer: Buffer) -> None:
         try:
@@ -93,7 +97,7 @@ class Upload:
             section[start:stop] = np.frombuffer(chunk.data, np.uint8)  # NumPy releases the interpreter lock
             if self.searches[chunk.section].finds(section, start, stop, unlocked=True):
                 self.sound = False
-        except Exception as error:  # noqa: BLE001 - `finish` raises it
+        except Exception as error:  # noqa: BLE001 - `check_stored` raises it
             self._damage = error
 
 

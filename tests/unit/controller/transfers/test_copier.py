@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from contextlib import suppress
 from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import numpy as np
 import pytest
@@ -21,6 +24,7 @@ from metisfl.wire.sections import Sections
 from metisfl_controller.aggregation.kernels.flaws import kernels
 from metisfl_controller.aggregation.kernels.runtime import compile_all
 from metisfl_controller.aggregation.memory import ModelMemory
+from metisfl_controller.conductor.learner_calls import LearnerCalls
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.copier import BATCH, Copier
@@ -146,3 +150,35 @@ async def test_a_sender_waits_while_the_thread_is_behind(release):
     release.set()
     await adding
     assert ran == list(range(5 * BATCH))
+
+
+async def test_no_chunk_is_lost_if_the_process_can_start_no_more_threads(uploads, monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    upload, sent = begin(uploads), values(0)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        # After each error, another stream resumes the upload.
+        for piece in chunks(sent):
+            with suppress(RuntimeError):
+                await upload.take(piece)
+        with suppress(RuntimeError):
+            await upload.settled()
+        np.testing.assert_array_equal(await finish(upload, sent), sent)
+
+
+async def test_an_upload_without_a_finish_message_is_not_validated_if_a_chunk_was_not_stored(uploads, monkeypatch):
+    """A simulation sends none."""
+
+    def fail(*_, **__):
+        raise MemoryError("no memory left")
+
+    upload = begin(uploads)
+    monkeypatch.setattr(upload.searches[0], "finds", fail)
+    await send(upload, chunks(values(0)))
+    await upload.settled()
+    conductor = SimpleNamespace(validator=SimpleNamespace(validate=AsyncMock()))
+    with pytest.raises(FrameError, match="no memory left"):
+        await LearnerCalls(conductor).finish_upload(upload)
+    conductor.validator.validate.assert_not_called()
