@@ -315,6 +315,7 @@ def overlapping(kind: Kind, moment: Moment, *, masks: bool) -> Scenario:
     one = masked(kind, moment)
     synchronous = {**one.spec["protocol"]["synchronous"], "overlap": True}
     spec = {**one.spec, "protocol": {"type": "Synchronous", "synchronous": synchronous}}
+    spec["aggregation"] = {name: value for name, value in spec["aggregation"].items() if name != "serverOptimizer"}
     if not masks:
         del spec["privacy"]
         codec = "Int4" if tuple(Moment).index(moment) % 2 else Random(one.seed).choice(CODECS)
