@@ -40,8 +40,8 @@ def time_left(
 def _pace(rounds: Sequence[RoundDocument]) -> timedelta:
     """The mean time from the end of one round to the next, without rounds that were overdue, as when a site pauses."""
     ends = [rounds[0].started_at, *(each.ended_at for each in rounds)]
-    times = sorted(later - earlier for earlier, later in pairwise(ends))
-    usual = [each for each in times if each <= _overdue(times[len(times) // 2])]
+    times = [later - earlier for earlier, later in pairwise(ends)]
+    usual = [each for each in times if each <= _overdue(sorted(times)[(len(times) - 1) // 2])]
     return sum(usual, timedelta()) / len(usual)
 
 

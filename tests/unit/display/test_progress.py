@@ -97,6 +97,12 @@ def test_a_round_that_has_waited_for_a_paused_site_does_not_count_for_the_pace()
     assert time_left(shown.document, [*shown.rounds[:3], *delayed], None, shown.now + pause) == timedelta(seconds=30)
 
 
+def test_the_time_before_a_resume_does_not_count_after_only_two_rounds() -> None:
+    shown, pause = snapshot(2), timedelta(hours=1)
+    rounds = [shown.rounds[0], shown.rounds[1].model_copy(update={"ended_at": shown.rounds[1].ended_at + pause})]
+    assert time_left(shown.document, rounds, None, shown.now + pause) == timedelta(seconds=36)
+
+
 def test_time_left_never_exceeds_the_time_allowed() -> None:
     shown = snapshot(5)
     assert time_left(shown.document, shown.rounds, 12, shown.now) == timedelta(seconds=2)
