@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import inspect
 import os
@@ -21,8 +22,8 @@ _FILE_AND_CLASS = re.compile(r"(?:\./)?((?:\w+/)*\w+)\.py:(\w+)")
 _LIBRARIES = (str(Path(os.__file__).parent), "<frozen")
 """Where the files of the standard library are."""
 
-IMPORTING = (str(Path(importlib.__file__).parent), "<frozen importlib")
-"""Where the code of the import system is."""
+INTERMEDIARIES = (str(Path(importlib.__file__).parent), "<frozen importlib", contextlib.__file__)
+"""The code that errors only pass through: the import system, and context managers that convert them."""
 
 _PACKAGES = ("metisfl", "metisfl_controller", "metisfl_learner", "metisfl_simulation")
 """The packages that call users' code."""
@@ -112,7 +113,7 @@ def explain(error: BaseException) -> str:
 def location(frames: Iterable[traceback.FrameSummary]) -> str:
     """The line of the user's code in these frames, such as `mine.py, line 3, in train`; empty if there is none."""
     packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
-    frames = [frame for frame in frames if not frame.filename.startswith(IMPORTING)]
+    frames = [frame for frame in frames if not frame.filename.startswith(INTERMEDIARIES)]
     own = [f for f in frames if not f.filename.startswith(packages) or "examples" in Path(f.filename).parts]
     outer = [f for f in own if "site-packages" not in f.filename and not f.filename.startswith(_LIBRARIES)]
     if not own:

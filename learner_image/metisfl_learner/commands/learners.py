@@ -22,7 +22,7 @@ from metisfl_learner.exits import ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tasks.local import LocalTerms
 from metisfl_learner.terms import Terms
-from metisfl_learner.user_code.loading import IMPORTING
+from metisfl_learner.user_code.loading import INTERMEDIARIES
 
 _PACKAGE = str(Path(__file__).parent.parent)
 
@@ -100,7 +100,7 @@ def failures_shown() -> Iterator[None]:
 def _traceback(error: BaseException) -> str:
     """Empty if the error was only raised in this package."""
     start = error.__traceback__
-    while start and start.tb_frame.f_code.co_filename.startswith((_PACKAGE, *IMPORTING)):
+    while start and start.tb_frame.f_code.co_filename.startswith((_PACKAGE, *INTERMEDIARIES)):
         start = start.tb_next
     return "".join(traceback.format_exception(type(error), error, start)) if start else ""
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from metisfl.entrypoints import IMPORTING as IMPORTING
+from metisfl.entrypoints import INTERMEDIARIES as INTERMEDIARIES
 from metisfl.entrypoints import ClassKind, CodeError
 from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tables.errors import TableError
 
 _LEARNER: ClassKind[Learner] = ClassKind(Learner, "metisfl_learner.Learner", "learner", "learner")
 
@@ -35,5 +36,8 @@ def construct(entrypoint: str, learner_class: type[Learner], context: LearnerCon
     except StatisticsNeeded as needed:
         needed.warnings = context.warnings
         raise
+    except TableError as error:
+        # The message names the file. The class is not at fault, and with analyses it is not even the user's.
+        raise EntrypointError(str(error)) from error
     except BaseException as error:
         raise EntrypointError(f"entrypoint {entrypoint}: the constructor raised {explain(error)}") from error

@@ -215,3 +215,16 @@ def test_invalid_arguments_are_explained(arguments: list[str], told: str, folder
     result = check(*arguments)
     assert result.exit_code == 2
     assert told in result.output
+
+
+def test_a_missing_table_of_analyses_is_explained_in_one_line(folder: Path) -> None:
+    file, table = folder / "study.yaml", folder / "absent.csv"
+    file.write_text(
+        "apiVersion: metisfl.dev/v1alpha1\nkind: Federation\nmetadata: {name: study}\nspec:\n"
+        "  table: {columns: [{name: age}]}\n"
+        "  analyses: [{name: baseline, type: Table, columns: [age]}]\n"
+        f"  learnerGroups: [{{name: a, parameters: {{data: {table}}}}}]\n"
+    )
+    result = check(str(file))
+    assert result.exit_code == 1
+    assert result.stderr == f"Error: {table}: it cannot be opened: No such file or directory\n"
