@@ -41,7 +41,10 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
     else:
         files = [file for file in (state_dir / FILE, state_dir) if file.is_file()]
     if not files:
-        raise click.UsageError(f"there is no ledger in {state_dir or SITES}: name the --state-dir of `metisfl join`")
+        raise click.UsageError(
+            f"there is no ledger in {state_dir or SITES}: name the --state-dir of `metisfl join`, "
+            "or studies/STUDY/state in the folder of `metisfl site`"
+        )
     try:
         for file in files:
             if not as_json:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 from functools import wraps
@@ -222,7 +223,8 @@ def _description(folder: SiteFolder, settings: Site, study: Study, whole: bool) 
     yield from _RIGHTS
     if state in (State.WAITING, State.DECLINED, State.LEFT):
         how = "It cannot be approved while it conflicts with the policy. Afterwards" if conflicts else "To approve"
-        yield f"{how}: metisfl site approve {study.name} {offer.short_digest}"
+        where = "" if folder.root == Path.cwd() else f" --dir {shlex.quote(str(folder.root))}"
+        yield f"{how}: metisfl site approve {study.name} {offer.short_digest}{where}"
     else:
         yield f"Digest: {offer.short_digest}; files: {folder.workplace(study.name)}"
 

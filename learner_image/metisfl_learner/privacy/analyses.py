@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from decimal import Decimal
 
 from metisfl.analyses.sums import Sizes, Step
@@ -29,7 +30,7 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise FatalError(ExitCode.REFUSED, "the federation has noise or encryption, and asks for analyses without them")
     for entry in analyses:
         if policy is not None:
-            _check_entry(entry, policy)
+            _check_entry(entry, policy, analyses)
         elif is_external and entry.entrypoint is not None:
             raise FatalError(
                 ExitCode.REFUSED,
@@ -40,9 +41,10 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
 
-def _check_entry(entry: AnalysisSpec, policy: PolicySpec) -> None:
+def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec]) -> None:
     if (kind := entry.entrypoint or entry.type) not in policy.analyses:
-        raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed")
+        needed = ", ".join(dict.fromkeys(each.entrypoint or each.type for each in analyses))
+        raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
     least = policy.min_time_step
     if entry.type is AnalysisType.KAPLAN_MEIER and least is not None and entry.step_of_time < Decimal(least):
         raise PolicyError(

@@ -4,6 +4,7 @@ import functools
 import http.server
 import io
 import random
+import shlex
 import stat
 import threading
 import zipfile
@@ -198,7 +199,8 @@ def test_show_has_the_difference_conflicts_and_missing_packages_as_text(group):
     assert "numpy<1 (this site has " in shown
     assert "not masked: the coordinator can read each one" in shown
     assert "It cannot be approved" in shown
-    assert "conflicts with the site's policy" in group.site("site-a", "approve", "two", shown.split()[-1], status=1)
+    printed = shlex.split(shown.rpartition("Afterwards: metisfl ")[2])
+    assert "conflicts with the site's policy" in group.metisfl(*printed, user="site-a", status=1)
     assert not group.imports.exists()
 
 
@@ -217,6 +219,19 @@ def test_a_study_of_statistics_asks_for_no_training_and_gets_none(group):
     for check in (*checks, approval.check_initial_model):
         with pytest.raises(PolicyError, match=r"spec\.approval"):
             check()
+
+
+def test_a_refused_analysis_names_all_that_the_policy_must_list(group):
+    analyses = [{"name": name, "type": "Table"} for name in ("first", "second")]
+    analyses.append({"name": "slope", "type": "Glm", "family": "Gaussian", "outcome": "days", "terms": ["age"]})
+    table = {"columns": [{"name": "days"}, {"name": "age"}]}
+    prepare(group, "two", learner={"dataset": "values"}, table=table, analyses=analyses)
+    group.offer("two")
+    group.site("site-a", "list")
+    terms = SiteFolder(group.root / "site-a").study("two").offer.terms
+    assert conflicts(PolicySpec(), terms, {}) == [
+        "analyses: Table, of analysis first, is not allowed; the list must have Table, Glm"
+    ]
 
 
 def test_a_steward_sees_the_analyses_and_approves_only_those(group):
