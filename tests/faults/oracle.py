@@ -194,7 +194,7 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
         for at, entry in enumerate(journal):
             if not entry.accepted or "/train/" not in entry.task or entry.task in counted:
                 continue
-            controller_died = any(entries[number] > at for entries in record.deaths)
+            controller_died = sum(entries[number] > at for entries in record.deaths)
             learner_died = any(each.process != entry.process for each in journal[at:])
             # Earlier updates are accepted once more when they are sent to a restarted controller.
             newer = counted.keys() - {each.task for each in journal[:at] if each.accepted}
@@ -207,6 +207,9 @@ def _accepted_is_kept(record: Record, counted: dict[str, int]) -> None:
                 excused = any(each.base == entry.base for each in later)
             else:
                 excused = controller_died and all(each.base != entry.base for each in later)
+                # The first restart may select others, which discards the update, and the second this learner again.
+                selection = record.scenario.spec.get("selection", {}).get("type")
+                excused |= controller_died > 1 and selection == "PowerOfChoice"
             if not excused and not (controller_died and learner_died):
                 raise OracleError(f"{entry} was accepted, and is in no version; later ones of its learner are: {later}")
 
