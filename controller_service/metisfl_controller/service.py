@@ -192,7 +192,8 @@ async def create_conductor(
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
-        uploads=Uploads(memory, log),
+        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
+        uploads=Uploads(memory, log, with_copier=federation.spec.security.tls.enabled),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,
         plan=plan,

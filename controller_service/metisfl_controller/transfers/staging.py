@@ -124,11 +124,13 @@ class Slot:
 
 
 class StagingPool:
-    """Memory for uploads of one size, according to the plan."""
+    """Memory for uploads of one size, according to the plan. `with_copier`: a thread stores large ones."""
 
-    def __init__(self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger) -> None:
+    def __init__(
+        self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger, with_copier: bool = True
+    ) -> None:
         self.plan = plan
-        self._copier = Copier() if plan.slot_bytes > BATCH * CHUNK_BYTES else None
+        self._copier = Copier() if with_copier and plan.slot_bytes > BATCH * CHUNK_BYTES else None
         self._executor = executor
         self._directory = directory
         self._log = log

@@ -111,12 +111,13 @@ class _Staging:
 
 
 class Uploads:
-    """All uploads that have started and not ended, by task."""
+    """All uploads that have started and not ended, by task. `with_copier`: as in StagingPool."""
 
-    def __init__(self, memory: ModelMemory, log: ContextLogger) -> None:
+    def __init__(self, memory: ModelMemory, log: ContextLogger, *, with_copier: bool = True) -> None:
         remove_left_overs(memory.directory)
         self._memory = memory
         self._log = log
+        self._with_copier = with_copier
         self._executor = ThreadPoolExecutor(WRITERS, thread_name_prefix="staging")
         self._staging: _Staging | None = None
         self._open: dict[TaskId, Upload] = {}
@@ -227,4 +228,4 @@ class Uploads:
         where = "on disk" if plan.on_disk else "in memory"
         sizes = {"slots": plan.slots, "spare_slots": plan.spare_slots, "bytes": plan.slot_bytes}
         self._log.info("uploads are staged %s", where, extra=sizes)
-        return StagingPool(self._memory.directory, plan, self._executor, self._log)
+        return StagingPool(self._memory.directory, plan, self._executor, self._log, self._with_copier)

@@ -23,6 +23,7 @@ from metisfl_controller.aggregation import memory as planning
 from metisfl_controller.server import upload_call
 from metisfl_controller.transfers import admission
 from metisfl_controller.transfers.load import LoadMeter
+from metisfl_controller.transfers.uploads import Uploads
 
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}
 """Four chunks. Sums and models take 20 MB of a budget, each slot 4 MB."""
@@ -358,7 +359,9 @@ async def test_a_round_without_some_of_its_learners_is_committed_in_order(traini
         np.testing.assert_array_equal((await players[1].model(1))["w"], LARGE["w"] + 3)
 
 
-async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any) -> None:
+async def test_an_upload_that_a_thread_verifies_is_refused_for_a_damaged_chunk(training: Any, monkeypatch: Any) -> None:
+    # These tests run in clear text, where the controller would not use the thread.
+    monkeypatch.setattr("metisfl_controller.service.Uploads", lambda memory, log, **_: Uploads(memory, log))
     arrays = {"w": np.arange(1_500_000, dtype=np.float32)}
     async with training(arrays=arrays) as (_, (player,), (task,)):
         buffer = player.layout.pack(arrays)
