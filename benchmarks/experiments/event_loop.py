@@ -60,14 +60,16 @@ def measure(learners: int, parameters: int, rounds: int, variables: dict[str, st
 def measure_lock(learners: int, parameters: int, rounds: int, py_spy: str) -> float:
     """Seconds of a round in which a thread of the controller holds the interpreter's lock.
 
-    A thread also holds it while it waits for a core, so the learners get the lowest priority.
+    A thread that is preempted keeps the lock, which would not happen with enough cores. So the controller's threads get
+    a real-time priority, at which only the sampler preempts them. That needs root.
     """
     with _running(learners, parameters, rounds, {}) as (run, folder):
         controller = _controller_after(run, folder, WARM_UP_ROUNDS)
-        for thread in (thread for child in run.children() if child != controller for thread in child.threads()):
-            os.sched_setscheduler(thread.id, os.SCHED_IDLE, os.sched_param(0))
+        for thread in controller.threads():
+            os.sched_setscheduler(thread.id, os.SCHED_FIFO, os.sched_param(1))
         options = ["--gil", "--idle", "--nonblocking", "--format", "raw", "--output", "samples"]
         command = [py_spy, "record", *options, "--rate", str(SAMPLES_PER_SECOND), "--pid", str(controller.pid)]
+        command = ["chrt", "--fifo", "2", *command]
         with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as sampler:
             try:
                 _controller_after(run, folder, WARM_UP_ROUNDS + rounds)
