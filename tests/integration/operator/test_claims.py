@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from metisfl_operator.kube import KubeClient
+from metisfl_operator.kube import KubeClient, KubeError
 from metisfl_operator.resources.volume import canonical
 from tests.integration.operator.conftest import RefusedError
 from tests.integration.operator.world import PODS, World
@@ -27,8 +27,14 @@ def owners(world: World, claim: str) -> list[str]:
 
 
 def again(world: World) -> None:
+    """A takeover fails by design if Kubernetes changes an object at that moment. The operator then makes a new pass."""
     world.later()
-    world.reconcile()
+    try:
+        world.reconcile()
+    except KubeError as error:
+        if error.code != 409:
+            raise
+        world.reconcile()
 
 
 # ---- claims that cannot be had

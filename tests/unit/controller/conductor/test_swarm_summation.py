@@ -15,7 +15,7 @@ from metisfl_controller.transfers.admission import Use
 
 async def test_update_is_in_use_until_the_last_of_overlapping_downloads_ends():
     sections = LOSSLESS.upload_sections(Layout((TensorSpec("w", "float32", (4,)),)))
-    upload = Mock(sections=sections, settled=AsyncMock())
+    upload = Mock(sections=sections, slot=Mock(settled=AsyncMock()))
     upload.slot.buffer = np.zeros(sections.nbytes, np.uint8)
     versions = Mock()
     versions.uploads.of.return_value = upload
