@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -23,36 +22,44 @@ class _Source(NamedTuple):
     machine: str
 
 
+class _Result(NamedTuple):
+    source: _Source
+    label: str
+    peers: tuple[str, ...] = ()
+    """The other systems in it, with their versions."""
+
+
 def describe(results: Path) -> str:
     """A sentence if all results have the same source. Otherwise, a table with a row for each, the newest first."""
-    found: dict[_Source, list[str]] = {}
-    for source, what in [*_of_suite(results), *_of_comparisons(results)]:
-        found.setdefault(source, []).append(what)
-    if len(found) == 1:
-        (source,) = found
-        peers = [name for what in found[source] for name in re.findall(r"\w+ \d[\w.]+", what)]
-        others = f" The other systems were {', '.join(dict.fromkeys(peers))}." if peers else ""
+    found = [*_of_suite(results), *_of_comparisons(results)]
+    sources = sorted({result.source for result in found}, reverse=True)
+    if len(sources) == 1:
+        (source,) = sources
+        peers = dict.fromkeys(peer for result in found for peer in result.peers)
+        others = f" The other systems were {', '.join(peers)}." if peers else ""
         return f"All figures are from commit {source.commit}, on {source.day}. The machine: {source.machine}.{others}"
-    rows = [[", ".join(found[source]), *source] for source in sorted(found, reverse=True)]
+    rows = [[", ".join(result.label for result in found if result.source == source), *source] for source in sources]
     return words.table(["Results", "Day", "Commit", "Machine"], rows, left=4) if rows else words.NOT_MEASURED
 
 
-def _of_suite(results: Path) -> Iterator[tuple[_Source, str]]:
+def _of_suite(results: Path) -> Iterator[_Result]:
     for measurement in plan.measurements():
         record = read(results, measurement.name)
         if record and record.result:
-            yield _source(record.day, record.commit, record.result["machine"]), f"`{measurement.name}`"
+            yield _Result(_source(record.day, record.commit, record.result["machine"]), f"`{measurement.name}`")
 
 
-def _of_comparisons(results: Path) -> Iterator[tuple[_Source, str]]:
+def _of_comparisons(results: Path) -> Iterator[_Result]:
     """Each run names the systems whose figures are shown, which are those that no newer run has measured."""
     for part in PARTS:
         shown: set[tuple[Any, ...]] = set()
         for run in read_runs(file_of(results, part)):
             systems = {system for system, *_ in run.measured - shown}
             shown |= run.measured
-            names = [_with_version(system, run.versions) for system in SYSTEMS if system in systems]
-            yield _source(run.day, run.commit, run.machine), f"`compare-{part}` ({', '.join(names)})"
+            names = {system: _with_version(system, run.versions) for system in SYSTEMS if system in systems}
+            label = f"`compare-{part}` ({', '.join(names.values())})"
+            peers = tuple(name for system, name in names.items() if system in _PEERS)
+            yield _Result(_source(run.day, run.commit, run.machine), label, peers)
 
 
 def _with_version(system: str, versions: Mapping[str, Mapping[str, str | None]]) -> str:

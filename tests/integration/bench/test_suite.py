@@ -26,7 +26,7 @@ def test_what_was_measured_stands_on_the_page(tmp_path: Path) -> None:
 
     [row] = [line for line in text.splitlines() if line.startswith("| 4 × 10k | ")]
     assert "| 406 ms |" in row, "the limit of its line"
-    assert f"| {current_commit() or 'unknown'} |" in text
+    assert f"All figures are from commit {current_commit() or 'unknown'}, " in text
     assert {path.stem for path in (tmp_path / "images").glob("*.svg")} == {"bench-lines"}
 
 
