@@ -68,14 +68,12 @@ class Upload:
             return
         chunk.verify()
         self.arriving.take(chunk)
-        start, stop = chunk.offset, chunk.offset + len(chunk.data)
-        section = self.sections.starts[chunk.section]
-        writing = self.slot.write(section + start, chunk.data)
-        if writing is not None:
+        writing = self.slot.write(self._offset(chunk), chunk.data)
+        if writing is None:
+            self._search(chunk, self.slot.buffer, unlocked=False)
+        else:
             self.sound = False
             await writing
-        elif self.searches[chunk.section].finds(self.slot.buffer[section:], start, stop):
-            self.sound = False
 
     def finish(self, message: model_pb2.Finish) -> None:
         """Call it after `settled`. Raises FrameError unless the slot has exactly what was sent."""
@@ -92,13 +90,21 @@ class Upload:
     def _store_in_thread(self, chunk: ChunkFrame, buffer: Buffer) -> None:
         try:
             chunk.verify()
-            start, stop = chunk.offset, chunk.offset + len(chunk.data)
-            section = buffer[self.sections.starts[chunk.section] :]
-            section[start:stop] = np.frombuffer(chunk.data, np.uint8)  # NumPy releases the interpreter lock
-            if self.searches[chunk.section].finds(section, start, stop, unlocked=True):
-                self.sound = False
+            offset, data = self._offset(chunk), np.frombuffer(chunk.data, np.uint8)
+            buffer[offset : offset + len(data)] = data  # NumPy releases the interpreter lock
+            self._search(chunk, buffer, unlocked=True)
         except Exception as error:  # noqa: BLE001 - `check_stored` raises it
             self._damage = error
+
+    def _offset(self, chunk: ChunkFrame) -> int:
+        """In bytes from the start of the slot."""
+        return self.sections.starts[chunk.section] + chunk.offset
+
+    def _search(self, chunk: ChunkFrame, buffer: Buffer, *, unlocked: bool) -> None:
+        """Search a chunk that is in `buffer` for flaws."""
+        section = buffer[self.sections.starts[chunk.section] :]
+        if self.searches[chunk.section].finds(section, chunk.offset, chunk.offset + len(chunk.data), unlocked=unlocked):
+            self.sound = False
 
 
 @dataclass(frozen=True)
