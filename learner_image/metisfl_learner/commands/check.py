@@ -4,16 +4,11 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from metisfl.cli.extras import require
 from metisfl.cli.parameters import parameters_option
-
-if TYPE_CHECKING:
-    from metisfl.spec import Federation
-    from metisfl_learner.terms import Terms
 
 
 @click.command(short_help="Try out a learner with one batch.")
@@ -43,36 +38,25 @@ def check(context: click.Context, target: str, learner: str | None, parameters: 
     """
     require("learner", "threadpoolctl")
     from metisfl.extensions.loading import ExtensionError
+    from metisfl_learner.commands import trial_analyses, trial_report
     from metisfl_learner.commands.learners import chosen_learner, failures_shown, federation_of, read_federation
-    from metisfl_learner.commands.trial_report import results
 
     if target.endswith(".py"):
         raise click.UsageError(f"{target} is a Python file; name its class too, as in {Path(target).stem}:MyLearner")
     is_class = ":" in target and not Path(target).exists()
     federation = federation_of(target) if is_class else read_federation(context, Path(target))
     chosen = chosen_learner(federation, learner)
-    share = f"share {chosen.partition.index + 1} of {chosen.partition.count} of the data"
     if federation.spec.analyses:
-        _check_analyses(federation, chosen, parameters)
-        return
-    code = shlex.join(federation.spec.learner.command or ()) or federation.spec.learner.entrypoint
-    click.echo(f"{code} as {chosen.learner_id}, with {share}")
+        click.echo(f"analyses of the table of {chosen.learner_id} alone")
+        lines = trial_analyses.results(federation, chosen, parameters)
+    else:
+        code = shlex.join(federation.spec.learner.command or ()) or federation.spec.learner.entrypoint
+        partition = f"index {chosen.partition.index}, count {chosen.partition.count}"
+        click.echo(f"{code} as {chosen.learner_id} (context.partition: {partition})")
+        lines = trial_report.results(federation, chosen, parameters)
     with failures_shown():
         try:
-            for line in results(federation, chosen, parameters):
+            for line in lines:
                 click.echo(line)
-        except ExtensionError as error:
-            raise click.ClickException(str(error)) from error
-
-
-def _check_analyses(federation: Federation, terms: Terms, parameters: dict[str, str]) -> None:
-    from metisfl_learner.commands.learners import failures_shown
-    from metisfl_learner.commands.trial_analyses import AnalysesFailedError, results
-
-    click.echo(f"analyses of the table of {terms.learner_id} alone")
-    with failures_shown():
-        try:
-            for line in results(federation, terms, parameters):
-                click.echo(line)
-        except AnalysesFailedError as error:
+        except (ExtensionError, trial_analyses.AnalysesFailedError) as error:
             raise click.ClickException(str(error)) from error

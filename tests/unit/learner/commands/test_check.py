@@ -119,9 +119,9 @@ def test_one_batch_is_trained_beside_the_federations_file(folder: Path, options:
     x = np.linspace(0, 1, 8)
     trained = 0.5 + 0.1 * (x * (slope - 0.5) * x).mean()
     losses = [f"{((x * (slope - w)) ** 2).mean():.4g}" for w in (0.5, trained)]
-    share = slope - 1
+    index = slope - 2
     assert result.output.splitlines()[:6] == [
-        f"lines:Line as site-{share - 1}, with share {share} of 2 of the data",
+        f"lines:Line as site-{index} (context.partition: index {index}, count 2)",
         "  data        8 training examples, 8 held out",
         "  model       1 parameters in 1 tensor",
         "              w  float32[1]",
@@ -135,7 +135,7 @@ def test_a_class_gets_all_data_and_parameters_of_its_own(folder: Path, monkeypat
     monkeypatch.chdir(folder)
     result = check("lines:Line", "-p", "data=site data")
     assert result.exit_code == 0, result.output
-    assert "share 1 of 1" in result.output
+    assert "index 0, count 1" in result.output
 
 
 def test_the_codec_decides_what_travels(folder: Path) -> None:
