@@ -77,7 +77,7 @@ class SumRounds:
                 problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems)[:5])
                 why = "; ".join([str(error), *problems])
                 self.log.warning("attempt %d at a sum has failed: %s", number, why)
-        raise SumError(f"no sum in {MAX_ATTEMPTS} attempts: {why}")
+        raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
     def _attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
         plan = self.plan()

@@ -104,7 +104,8 @@ export function spreadOf(name, evaluations, mean) {
 /** The lowest and the highest value, and how often the federation's model differs from the local baseline. */
 export function describeSpread({ rows: [federation, baseline] }) {
   const sorted = [...federation.points].sort((a, b) => a.value - b.value), [lowest, highest] = [sorted[0], sorted.at(-1)];
-  const range = `from ${number(lowest.value)} at ${lowest.learner} to ${number(highest.value)} at ${highest.learner}`;
+  const at = ({ value, learner }) => `${number(value)} at ${learner}`;
+  const range = lowest === highest ? at(lowest) : `from ${at(lowest)} to ${at(highest)}`;
   if (!baseline) return sentence(range);
   const alone = new Map(baseline.points.map(({ learner, value }) => [learner, value]));
   const pairs = federation.points.filter(({ learner }) => alone.has(learner));

@@ -14,7 +14,7 @@ from metisfl_learner.pending_warnings import Warn
 
 _CHOOSE = (
     "Pass loss=torch.nn.BCEWithLogitsLoss() for binary or multi-label classification, or loss=torch.nn.MSELoss() for "
-    "regression, with float targets in the shape of the outputs"
+    "regression, with float targets in the shape of the outputs. Survival times need a loss of your own, such as Cox's"
 )
 _ROUNDING = 0.02
 """How far a sum of probabilities may be from 1, for example in bfloat16."""
