@@ -50,7 +50,7 @@ $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 
 $(TENSORFLOW): $(ADAPTERS)
 	@echo "installing TensorFlow, some minutes …"
-	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[jax,keras,tensorflow-cpu,transformers]' bitsandbytes
+	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[jax,keras,tensorflow-cpu,transformers]' bitsandbytes trl
 	@touch $(TENSORFLOW)
 
 $(TRACKING)/.ready: $(READY)
@@ -107,10 +107,10 @@ adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transforme
 	KERAS_BACKEND=torch $(BIN)/python -m pytest -m "not slow" tests/frameworks/test_keras*.py tests/conformance/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py tests/conformance/test_flower.py
 
-frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow, bitsandbytes and a pretrained model
+frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow, bitsandbytes, TRL and a pretrained model
 	$(BIN)/python -m pytest -m slow tests/frameworks/test_fine_tuning.py $(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers)
 	KERAS_BACKEND=torch $(BIN)/python -m pytest -m slow tests/conformance/test_keras.py
-	$(BIN)/python -m pytest tests/frameworks/test_qlora.py
+	$(BIN)/python -m pytest tests/frameworks/test_qlora.py tests/integration/script/test_script_frameworks.py
 	for backend in tensorflow jax; do \
 		KERAS_BACKEND=$$backend $(BIN)/python -m pytest tests/frameworks/test_keras*.py tests/conformance/test_keras.py || exit 1; \
 	done
