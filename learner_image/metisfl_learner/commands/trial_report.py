@@ -115,7 +115,7 @@ def _first_learner(
     seconds = map(_seconds, (load_seconds, again.seconds, evaluate_seconds))
     yield _row("time", "{} to load, {} to train, {} to evaluate".format(*seconds))
     placement = learner.context.placement.observed()
-    yield from _placement(placement, learner.description.layout)
+    yield from _placement(placement, learner.description.layout, script=bool(federation.spec.learner.command))
     yield from _extensions(federation, learner.description.layout, initial, trained, report)
     if np.array_equal(initial, trained) and placement.mixed_precision == "float16":
         yield "warning: no step was taken, as is usual until the loss scale fits; check again without float16"
@@ -129,14 +129,15 @@ def _first_learner(
     return learner.description.layout, initial, trained, placement
 
 
-def _placement(placement: Placement, layout: Layout) -> Iterator[str]:
+def _placement(placement: Placement, layout: Layout, *, script: bool) -> Iterator[str]:
     yield _row("device", f"{placement.device} ({placement.name})" if placement.name else placement.device)
     dtypes = {numpy_dtype(tensor.dtype) for tensor in layout.tensors}
     floats = {dtype for dtype in dtypes if is_float(dtype)}
     mixed = f", mixed with {placement.mixed_precision}" if placement.mixed_precision else ""
     yield _row("precision", " and ".join(sorted(dtype.name for dtype in floats or dtypes)) + mixed)
     on_device = placement.peak_memory and placement.peak_memory()
-    yield _row("memory", size(peak_memory()) + (f", and {size(on_device)} on {placement.device}" if on_device else ""))
+    memory = size(peak_memory()) + (", without the script's processes" if script else "")
+    yield _row("memory", memory + (f", and {size(on_device)} on {placement.device}" if on_device else ""))
 
 
 def _model(learner: PreparedLearner) -> Iterator[str]:

@@ -228,3 +228,13 @@ def test_a_missing_table_of_analyses_is_explained_in_one_line(folder: Path) -> N
     result = check(str(file))
     assert result.exit_code == 1
     assert result.stderr == f"Error: {table}: it cannot be opened: No such file or directory\n"
+
+
+@pytest.mark.slow
+def test_the_memory_of_a_script_is_not_claimed_to_be_measured(folder: Path) -> None:
+    pytest.importorskip("torch")
+    assert CliRunner().invoke(main, ["new", "mine", "--framework", "script"]).exit_code == 0
+    of_script, of_class = check("mine/federation.yaml"), check("lines/federation.yaml")
+    assert of_script.exit_code == of_class.exit_code == 0, of_script.output + of_class.output
+    assert "iB, without the script's processes\n" in of_script.output
+    assert "script's processes" not in of_class.output
