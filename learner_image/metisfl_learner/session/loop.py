@@ -16,6 +16,7 @@ import grpc.aio
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import Need, refusal
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
@@ -213,7 +214,19 @@ class Session:
             else partial(warn_of_constant_columns, terms, self._log, warnings),
             WarningSender(warnings, share_text=self._share_errors),
         )
-        end = await sums.run(self._client.sums(), (await self.lease.current()).id)
+        lease_id = (await self.lease.current()).id
+        stream = self._client.sums()
+        try:
+            end = await sums.run(stream, lease_id)
+        except FatalError as error:
+            # Closing the stream ends the lease, and without one the controller cannot be told the cause.
+            message = self._gate.release_error(error, share_text=self._share_errors)
+            with suppress(grpc.aio.AioRpcError):
+                await self._client.leave(lease_id, message[:MAX_ERROR_CHARACTERS])
+                self.lease.lost()
+            raise
+        finally:
+            stream.close()
         if end.stop:
             await self._worker.run(lambda: contribution.federation_ended(end.stop, end.statistics))
         return end.stop

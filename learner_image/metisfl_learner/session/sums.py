@@ -45,18 +45,15 @@ class SumsSession:
 
     async def run(self, stream: SumStream, lease_id: str) -> pb.SumsEnd:
         """Raises AioRpcError and StreamClosedError if the stream breaks."""
-        try:
-            await stream.send(pb.SumMessage(lease_id=lease_id))
-            while not (task := await stream.receive()).HasField("end"):
-                self.on_contact()
-                if not task.HasField("wait"):
-                    await stream.send(self.warnings.attach(await self._reply(task)))
-                elif task.wait != self._logged:
-                    self._logged = task.wait
-                    self.log.info("%s", task.wait)
-            return task.end
-        finally:
-            stream.close()
+        await stream.send(pb.SumMessage(lease_id=lease_id))
+        while not (task := await stream.receive()).HasField("end"):
+            self.on_contact()
+            if not task.HasField("wait"):
+                await stream.send(self.warnings.attach(await self._reply(task)))
+            elif task.wait != self._logged:
+                self._logged = task.wait
+                self.log.info("%s", task.wait)
+        return task.end
 
     async def _reply(self, task: pb.SumTask) -> pb.SumMessage:
         try:

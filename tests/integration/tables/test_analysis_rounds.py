@@ -250,6 +250,14 @@ async def test_earlier_learners_and_policies_without_analyses_are_refused_by_nam
     assert [len(entries(tmp_path / name, "sums")) for name in ("refusing", "agreeing")] == [0, 3]
 
 
+async def test_the_controller_learns_why_a_site_has_refused_a_question(tmp_path):
+    async with federation_of(tmp_path, 1, study()) as (start, api):
+        with pytest.raises(PolicyError, match=r"spec\.maxSums") as refusal:
+            await start(0, gate=policy(tmp_path / "gate", analyses=[SPREAD], maxSums=1))
+        (learner,) = (await get(api, "federation"))["learners"]
+        assert (learner["state"], learner["message"]) == ("Refused", refusal.value.message)
+
+
 async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp_path, monkeypatch):
     def with_policy(address, ordinal, kind, folder):
         gate = policy(tmp_path / "gate", analyses=[SPREAD], minExamples=700) if issubclass(kind, Aggregator) else None
