@@ -137,9 +137,10 @@ class SiteBudget:
                 noise = max(least_noise, steps.noise(available, terms.differential_privacy))
                 after = steps.charged(budget, noise, terms.differential_privacy)
             except BudgetSpentError:
-                raise self.site.refusal(
-                    "differentialPrivacy.maxEpsilon", "the site's privacy budget is spent"
-                ) from None
+                problem = "the site's privacy budget is spent"
+                if terms.differential_privacy.private_evaluations:
+                    problem += ", or what is left is too little for this study with its private metrics"
+                raise self.site.refusal("differentialPrivacy.maxEpsilon", problem) from None
             assert after.order is not None
             spent = own + divergences(steps.rate, noise, steps.count)
             record.budget.save(Account(name, member, after.order, spent, person))

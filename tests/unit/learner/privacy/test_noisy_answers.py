@@ -271,7 +271,7 @@ def test_a_site_pays_for_no_statistics_of_a_study_in_which_it_cannot_train(tmp_p
     Budgets(tmp_path, site).charge(study(evaluations=1), Steps(0.01, 1000, 1, 1), (), Mock())
     assert histogram(first, 1)
     before = total(record.budget.read())
-    with pytest.raises(PolicyError, match="budget is spent"):
+    with pytest.raises(PolicyError, match=r"budget is spent, or .* too little for this study with its private metrics"):
         started(tmp_path / "fold 1", study("second"), site).release_answer(MEANS.to_json(), EXACT)
     assert np.array_equal(total(record.budget.read()), before)
     # Without metrics to pay for, the rest is enough.
