@@ -29,19 +29,25 @@ _BEFORE_ROUNDS = (None, FederationState.WAITING_FOR_LEARNERS, FederationState.IN
 
 
 class QuietDisplay:
-    """Only shows notes."""
+    """Only shows notes, and the problems of external learners: their logs are at their sites, so the user has no other
+    place to look."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
+        self._external_groups: set[str] = set()
+        self._site_problems: dict[str, str] = {}
 
     def open(self, federation: Federation, output: str) -> None:
-        """Nothing to show."""
+        self._external_groups = {group.name for group in federation.spec.learner_groups if group.external}
 
     def show_address(self, address: str) -> None:
         """Nothing to show."""
 
     def update(self, snapshot: Snapshot) -> None:
-        """Nothing to show."""
+        for learner in self._sites(snapshot.document):
+            if learner.message not in ("", self._site_problems.get(learner.id)):
+                _print(self._console, f"{learner.id}: {' '.join(learner.message.split())}")
+            self._site_problems[learner.id] = learner.message
 
     def note(self, text: str) -> None:
         _print(self._console, text)
@@ -49,27 +55,28 @@ class QuietDisplay:
     def close(self) -> None:
         """Nothing to close."""
 
+    def _sites(self, document: FederationDocument) -> list[LearnerDocument]:
+        return [each for each in (*document.learners, *document.evaluators) if each.group in self._external_groups]
 
-class PlainDisplay:
-    """One line for each state, each committed round, each state and problem of an external learner and each note."""
+
+class PlainDisplay(QuietDisplay):
+    """Also shows one line for each state, each committed round and each state of an external learner."""
 
     def __init__(self, console: Console) -> None:
-        self._console = console
+        super().__init__(console)
         self._max_seconds: int | None = None
         self._unit = "round"
         self._state: FederationState | None = None
         self._remark = ""
         self._rounds_shown = 0
         self._told_of_kernels = False
-        self._external_groups: set[str] = set()
-        self._site_problems: dict[str, str] = {}
         self._site_states: dict[str, str] = {}
         self._not_joined: list[str] = []
 
     def open(self, federation: Federation, output: str) -> None:
+        super().open(federation, output)
         self._max_seconds = federation.spec.termination.max_duration_seconds
         self._unit = federation.spec.protocol.type.unit
-        self._external_groups = {group.name for group in federation.spec.learner_groups if group.external}
         _print(self._console, f"federation {federation.metadata.name}: {shape(federation)}; {goal(federation)}")
         if output:
             _print(self._console, f"output in {output}")
@@ -82,7 +89,8 @@ class PlainDisplay:
         if document.compiling and not self._told_of_kernels:
             self._told_of_kernels = True
             _print(self._console, compiling(document.compiling))
-        self._show_site_problems(document)
+        super().update(snapshot)
+        self._show_sites(document)
         fresh = snapshot.rounds[self._rounds_shown :]
         if fresh and self._state in _BEFORE_ROUNDS:
             # Several rounds may have been committed since the last update.
@@ -105,14 +113,9 @@ class PlainDisplay:
             if not document.state.final:
                 _print(self._console, _state_line(document))
 
-    def _show_site_problems(self, document: FederationDocument) -> None:
-        """The logs of external learners are at their sites, so the user has no other place to look."""
-        for learner in (*document.learners, *document.evaluators):
-            if learner.group in self._external_groups:
-                if learner.message not in ("", self._site_problems.get(learner.id)):
-                    _print(self._console, f"{learner.id}: {' '.join(learner.message.split())}")
-                self._site_problems[learner.id] = learner.message
-                self._show_site_state(learner, document)
+    def _show_sites(self, document: FederationDocument) -> None:
+        for learner in self._sites(document):
+            self._show_site_state(learner, document)
         if document.not_joined not in ([], self._not_joined):
             _print(self._console, f"not yet joined: {', '.join(document.not_joined)}")
         self._not_joined = document.not_joined
@@ -125,12 +128,6 @@ class PlainDisplay:
         if state != self._site_states.get(learner.id):
             self._site_states[learner.id] = state
             _print(self._console, f"{learner.id}: {state}")
-
-    def note(self, text: str) -> None:
-        _print(self._console, text)
-
-    def close(self) -> None:
-        """Nothing to close."""
 
 
 def _is_paused(learner: LearnerDocument) -> bool:

@@ -59,7 +59,7 @@ def new(folder: Path, framework: str) -> None:
     if framework == "keras" and lacking("keras", os.environ.get("KERAS_BACKEND") or "tensorflow"):
         click.echo(f"  {KERAS_BACKEND}")
     file = shlex.quote(str(folder / "federation.yaml"))
-    click.echo(f"  metisfl check {file}    # trains on one batch")
+    click.echo(f"  metisfl check {file}    # tries the learner")
     click.echo(f"  metisfl run {file}      # trains the model")
 
 

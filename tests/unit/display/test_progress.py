@@ -261,7 +261,8 @@ def test_plain_progress_tells_once_what_is_odd_while_rounds_go_on() -> None:
     assert [line for line in lines if "f1" in line] == ["training (nobody reports f1)"]
 
 
-def test_plain_progress_shows_each_problem_of_an_external_learner_once() -> None:
+@pytest.mark.parametrize("kind", [PlainDisplay, QuietDisplay])
+def test_plain_and_quiet_progress_show_each_problem_of_an_external_learner_once(kind) -> None:
     source = yaml.safe_load(YAML)
     source["spec"]["learnerGroups"].append({"name": "clinic", "external": True, "maxLearners": 1})
     learners = [
@@ -269,7 +270,7 @@ def test_plain_progress_shows_each_problem_of_an_external_learner_once() -> None
         for group in ("silo-a", "clinic")
     ]
     output = io.StringIO()
-    display = PlainDisplay(Console(file=output))
+    display = kind(Console(file=output))
     display.open(parse_federation(source), "")
     for _ in range(2):
         display.update(snapshot(0, FederationState.WAITING_FOR_LEARNERS, learners=learners))
