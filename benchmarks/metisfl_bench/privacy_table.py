@@ -7,7 +7,7 @@ from typing import Any
 
 SCHEMES = {
     "plain": ("in the clear", "every update, and the model", "the model"),
-    "masked": ("[masks](#secure-aggregation)", "the model", "the model"),
+    "masked": ("[masks](../privacy/masks.md)", "the model", "the model"),
     "ckks": ("[CKKS](../privacy/encryption.md#ckks)", "neither", "the model"),
     "swarm": ("[swarm](../privacy/swarm.md)", "neither", "the model; the site that merges, every update"),
     "differential_privacy": (
