@@ -22,7 +22,7 @@ from benchmarks.compare.__main__ import main
 from benchmarks.compare.attempts import AttemptError
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.environments import python_of
-from benchmarks.compare.results import Results, file_of
+from benchmarks.compare.results import file_of, read_runs
 from benchmarks.compare.systems import metisfl_cpp_learners as learners
 from benchmarks.compare.work import Work
 
@@ -167,7 +167,7 @@ def test_the_release_is_run(tmp_path: Path) -> None:
     outcome = CliRunner().invoke(main, arguments)
     assert outcome.exit_code == 0, outcome.output
     assert not file_of(tmp_path, "aggregate").exists()
-    rounds = Results.read(file_of(tmp_path, "round"))
+    (rounds,) = read_runs(file_of(tmp_path, "round"))
     assert rounds.versions["metisfl_cpp"]["metisfl"] == "1.0.0"
     assert not rounds.skipped
     assert [result["repetitions"] for result in rounds.results] == [1]
