@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import subprocess
+import tempfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,9 +23,8 @@ def memory_cgroup(limit_bytes: int | None) -> Iterator[Path | None]:
         return
     version1 = _CGROUPS / "memory"
     parent, limit = (version1, "memory.limit_in_bytes") if version1.is_dir() else (_CGROUPS, "memory.max")
-    group = parent / f"metisfl-bench-{os.getpid()}"
     try:
-        group.mkdir()
+        group = Path(tempfile.mkdtemp(prefix="metisfl-bench-", dir=parent))
         try:
             (group / limit).write_text(str(limit_bytes))
         except OSError:

@@ -9,7 +9,7 @@ import asyncio
 import socket
 import ssl
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -21,7 +21,6 @@ import h2.connection
 import h2.events
 import httpx
 import pytest
-from h2.exceptions import ProtocolError
 
 from metisfl.local.folder.certificates import CertificateFolder
 from metisfl.tls.names import server_name
@@ -32,7 +31,7 @@ from metisfl_bench.certificates import UID, enrolled_channel
 from metisfl_bench.isolation import memory_cgroup
 from metisfl_bench.processes import BenchError
 from metisfl_controller.server.call_limits import MAX_CALLS, MAX_ENROLMENTS
-from tests.integration.controller.conftest import MODEL, ControllerProcess, Player, Table
+from tests.integration.controller.conftest import MODEL, WAIT_SECONDS, ControllerProcess, Player, Table
 from tests.waiting import until
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}], "termination": {"maxRounds": 3}}
@@ -95,30 +94,29 @@ class Thief:
         context.set_alpn_protocols(["h2"])
         host, _, port = address.rpartition(":")
         self.socket = context.wrap_socket(
-            socket.create_connection((host, int(port)), 20), server_hostname=server_name(UID)
+            socket.create_connection((host, int(port)), WAIT_SECONDS), server_hostname=server_name(UID)
         )
-        self.socket.settimeout(0.5)
         self.h2 = h2.connection.H2Connection()
         self.h2.initiate_connection()
-        self.refused: set[int] = set()
 
-    def hold(self, path: str, calls: int) -> None:
-        """Until the controller takes no more."""
-        message = struct.pack(">BI", 0, MAX_MESSAGE_BYTES - 1) + b"\n" * (MAX_MESSAGE_BYTES - 2)
-        sent = {self._open(path): 0 for _ in range(calls)}
-        while True:
-            for stream in sent.keys() - self.refused:
-                with suppress(ProtocolError):
-                    count = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size)
-                    part = message[sent[stream] : sent[stream] + count]
-                    self.h2.send_data(stream, part)
-                    sent[stream] += len(part)
-            try:
-                self.socket.sendall(self.h2.data_to_send())
-                events = self.h2.receive_data(self.socket.recv(1 << 16))
-            except TimeoutError:
-                return
-            self.refused |= {event.stream_id for event in events if isinstance(event, h2.events.StreamReset)}
+    def hold(self, path: str, calls: int, admitted: int) -> None:
+        """Until at most `admitted` calls are left, and those have sent their part. Raises TimeoutError otherwise."""
+        message = memoryview(struct.pack(">BI", 0, MAX_MESSAGE_BYTES - 1) + b"\n" * (MAX_MESSAGE_BYTES - 2))
+        unsent = {self._open(path): message for _ in range(calls)}
+        while len(unsent) > admitted or any(unsent.values()):
+            for stream, rest in unsent.items():
+                count = min(self.h2.local_flow_control_window(stream), self.h2.max_outbound_frame_size)
+                if part := rest[:count]:
+                    self.h2.send_data(stream, bytes(part))
+                    unsent[stream] = rest[count:]
+            if data := self.h2.data_to_send():
+                self.socket.sendall(data)
+                continue
+            answer = self.socket.recv(1 << 16)
+            assert answer, "the controller has closed the connection"
+            for event in self.h2.receive_data(answer):
+                if isinstance(event, h2.events.StreamReset):
+                    unsent.pop(event.stream_id, None)
 
     def _open(self, path: str) -> int:
         stream = self.h2.get_next_available_stream_id()
@@ -137,24 +135,33 @@ def secured(controller: Callable[..., ControllerProcess], tmp_path: Path) -> tup
     return process, certificates.learners("a")
 
 
-@pytest.mark.parametrize("method", [rpc.JOIN, rpc.ENROLL, rpc.UPLOAD], ids=lambda method: method.name)
-async def test_a_stolen_bundle_leaves_memory_to_learners(
-    method: rpc.Method, secured: tuple[ControllerProcess, Path], stack: ExitStack
-) -> None:
-    process, bundle = secured
+@pytest.fixture
+async def memory_limit(secured: tuple[ControllerProcess, Path], stack: ExitStack) -> AsyncIterator[None]:
+    """The secured controller starts in a cgroup, which can only be removed after the controller has ended."""
+    process, _ = secured
     try:
         group = stack.enter_context(memory_cgroup(MEMORY_BYTES))
     except BenchError as error:
         pytest.skip(str(error))
     process.prefix = ("sh", "-c", f'echo $$ > {group}/cgroup.procs; exec "$@"', "sh")
+    yield
+    if process.process is not None:
+        await process.kill()
+
+
+@pytest.mark.usefixtures("memory_limit")
+@pytest.mark.parametrize("method", [rpc.JOIN, rpc.ENROLL, rpc.UPLOAD], ids=lambda method: method.name)
+async def test_a_stolen_bundle_leaves_memory_to_learners(
+    method: rpc.Method, secured: tuple[ControllerProcess, Path], stack: ExitStack
+) -> None:
+    process, bundle = secured
     table = await process.start()
     async with await enrolled_channel(table.grpc, bundle, 0, rpc.CHANNEL_OPTIONS) as channel:
         thief = Thief(table.grpc, *(bundle / name for name in (CA_FILE, CERTIFICATE_FILE, KEY_FILE)))
         stack.enter_context(thief.socket)
-        await asyncio.to_thread(thief.hold, method.path, CALLS)
+        await asyncio.to_thread(thief.hold, method.path, CALLS, MAX_ENROLMENTS)
         await train(table, Player(channel, "a", 0, MODEL))
-        assert len(thief.refused) >= CALLS - MAX_ENROLMENTS
-    await process.kill()
+    assert (await table.status())["committedRounds"] == 3
 
 
 async def test_a_learner_has_so_many_calls_at_a_time(secured: tuple[ControllerProcess, Path]) -> None:
