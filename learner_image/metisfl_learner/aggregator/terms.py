@@ -29,7 +29,6 @@ from metisfl.spec.aggregators import ParentSpec, PartitionSpec
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
-from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
@@ -138,7 +137,7 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                 terms = await client.join(request)
                 refusal = _refusal(gate, settings.entrypoint, terms)
                 if refusal is not None:
-                    await client.leave(terms.lease.id, refusal.message[:MAX_ERROR_CHARACTERS])
+                    await client.leave(terms.lease.id, refusal.message)
                     raise refusal
                 await client.leave(terms.lease.id, reason=pb.LEAVE_REASON_PREPARING)
                 return terms

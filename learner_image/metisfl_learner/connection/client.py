@@ -14,12 +14,15 @@ from typing import Any, Self
 import grpc
 import grpc.aio
 
+from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tls.names import LearnerIdentity
 from metisfl.wire import rpc
 from metisfl.wire.compression import Zstd
+from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.connection import transfers
 from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.connection.lease import Lease
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.updates.encoder import Content
 from metisfl_learner.updates.results import Result
@@ -224,5 +227,21 @@ class ControllerClient:
     async def leave(
         self, lease_id: str, error: str = "", reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED
     ) -> None:
+        """End a lease. `error` is cut to the length that the controller keeps. Raises AioRpcError."""
+        error = error[:MAX_ERROR_CHARACTERS]
         await self._ledger.leaving(error, reason)
         await self._leave(pb.LeaveRequest(lease_id=lease_id, error=error, reason=reason), timeout=LEAVE_SECONDS)
+
+    async def try_to_leave(
+        self, lease: Lease, error: str, reason: pb.LeaveReason.ValueType = pb.LEAVE_REASON_UNSPECIFIED
+    ) -> bool:
+        """`leave` for a learner that ends in any case. Returns False if it has no lease or the call fails."""
+        if lease.id is None:
+            return False
+        try:
+            await self.leave(lease.id, error, reason)
+        except grpc.aio.AioRpcError as failure:
+            logs.logger(__name__).debug("could not leave: %s", failure.details())
+            return False
+        lease.lost()
+        return True

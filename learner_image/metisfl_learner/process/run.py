@@ -18,7 +18,7 @@ from metisfl.host.files import TextError, read_text
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import LEAVING_FILE, JoinOutcome
 from metisfl.wire.capabilities import announced
-from metisfl.wire.limits import MAX_ERROR_CHARACTERS, PROTOCOL_VERSION
+from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.connection.certificates import CertificateStore
@@ -102,7 +102,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             await report(client, request, message)
             raise
         except asyncio.CancelledError:
-            await _leave(client, settings, None, "", _reason_for_leaving(settings), log)
+            await _report_stop(client, settings, _reason_for_leaving(settings))
             raise
         kept: KeptRows = {}
         splitting = Splitting(held_out_only=gate.protects_training_rows and EVALUATE_ON not in settings.parameters)
@@ -133,7 +133,8 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             reason = _reason_for_leaving(settings)
             raise
         finally:
-            await _leave(client, settings, session.lease.id, error_text, reason, log)
+            if not await client.try_to_leave(session.lease, error_text, reason):
+                await _report_stop(client, settings, reason)
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
     return outcome, "; ".join(filter(None, [message or state, output.result if output else ""]))
 
@@ -246,7 +247,7 @@ async def report(
             if client.identity is not None:
                 request.ordinal = client.identity.ordinal
             terms = await client.join(request)
-            await client.leave(terms.lease.id, message[:MAX_ERROR_CHARACTERS], reason)
+            await client.leave(terms.lease.id, message, reason)
             return True
         except grpc.aio.AioRpcError:
             delay = retries.delay()
@@ -255,22 +256,10 @@ async def report(
             await asyncio.sleep(delay)
 
 
-async def _leave(
-    client: ControllerClient,
-    settings: Settings,
-    lease_id: str | None,
-    error: str,
-    reason: pb.LeaveReason.ValueType,
-    log: logs.ContextLogger,
-) -> None:
-    try:
-        if lease_id is not None:
-            await client.leave(lease_id, error[:MAX_ERROR_CHARACTERS], reason)
-            return
-    except grpc.aio.AioRpcError as failure:
-        log.debug("could not sign off: %s", failure.details())
+async def _report_stop(client: ControllerClient, settings: Settings, reason: pb.LeaveReason.ValueType) -> None:
+    """Send the site's reason, if it has one, for a learner without a lease: one that imports its code, or has stopped
+    waiting for statistics."""
     if reason:
-        # A learner has no lease while it imports its code, and loses it when it stops waiting for statistics.
         with suppress(TimeoutError):
             async with asyncio.timeout(STOPPING_SECONDS):
                 await report(client, _report_request(settings), "", reason)

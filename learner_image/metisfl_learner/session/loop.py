@@ -16,7 +16,6 @@ import grpc.aio
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import Need, refusal
-from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
@@ -220,10 +219,7 @@ class Session:
             end = await sums.run(stream, lease_id)
         except FatalError as error:
             # Closing the stream ends the lease, and without one the controller cannot be told the cause.
-            message = self._gate.release_error(error, share_text=self._share_errors)
-            with suppress(grpc.aio.AioRpcError):
-                await self._client.leave(lease_id, message[:MAX_ERROR_CHARACTERS])
-                self.lease.lost()
+            await self._client.try_to_leave(self.lease, self._gate.release_error(error, share_text=self._share_errors))
             raise
         finally:
             stream.close()

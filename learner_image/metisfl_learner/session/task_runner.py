@@ -13,8 +13,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import assert_never
 
-import grpc.aio
-
 from metisfl.encryption.errors import EncryptionError
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -327,11 +325,7 @@ class TaskRunner:
     async def _leave(self, message: str) -> None:
         """Leave while the Tasks stream is still open, because closing it could discard messages that were just sent."""
         await self._outbox.sent(FAILURE_SECONDS)
-        lease_id = self._lease.id
-        if lease_id is not None:
-            with suppress(grpc.aio.AioRpcError):
-                await self._client.leave(lease_id, message[:MAX_ERROR_CHARACTERS])
-                self._lease.lost()
+        await self._client.try_to_leave(self._lease, message)
 
 
 def _failure(task_id: str, message: str, *, refused_update: str = "", budget_spent: bool = False) -> pb.LearnerMessage:
