@@ -27,11 +27,11 @@ from metisfl_learner.session import hangs
 async def main():
     hangs.SLOW_SECONDS = 0.2
     dumping = asyncio.create_task(hangs.dump_stacks_when_blocked())
-    await asyncio.sleep(0.1)
+    await asyncio.sleep(0)
     hold_the_lock()
 
 def hold_the_lock():
-    ctypes.PyDLL(None).usleep(1_000_000)
+    ctypes.PyDLL(None).sleep(60)
 
 asyncio.run(main())
 """
@@ -92,5 +92,7 @@ async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
 
 
 def test_code_that_lets_nothing_else_run_is_told_all_the_same() -> None:
-    done = subprocess.run([sys.executable, "-c", STANDSTILL], capture_output=True, text=True, check=True, timeout=60)
-    assert "in hold_the_lock" in done.stderr
+    with subprocess.Popen([sys.executable, "-c", STANDSTILL], stderr=subprocess.PIPE, text=True) as process:
+        is_shown = any("in hold_the_lock" in line for line in process.stderr)
+        process.kill()
+    assert is_shown
