@@ -63,7 +63,8 @@ class TaskStream:
 
 
 class SumStream:
-    """An open Sums stream."""
+    """An open Sums stream. When it closes, the controller ends the lease. It stays open if its user is cancelled, so
+    that a learner that stops can still leave."""
 
     def __init__(self, call: Any, ledger: Ledger) -> None:
         self._call = call
@@ -74,7 +75,7 @@ class SumStream:
         await self._ledger.sum(message)
         try:
             async with asyncio.timeout(WRITE_SECONDS):
-                await self._call.write(message)
+                await asyncio.shield(self._call.write(message))
         except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
             return
         except TimeoutError:
@@ -82,7 +83,7 @@ class SumStream:
 
     async def receive(self) -> pb.SumTask:
         """Raises AioRpcError if the stream is broken, and StreamClosedError if it was closed."""
-        task = await self._call.read()
+        task = await asyncio.shield(self._call.read())
         if not isinstance(task, pb.SumTask):
             raise StreamClosedError("the controller closed the stream")
         return task
@@ -102,6 +103,7 @@ class ControllerClient:
         self._ledger = ledger or Ledger()
         self.address = address
         self._certificates = certificates
+        self._sum_stream: SumStream | None = None
         # They use the channel that is current when a stream is opened.
         self._downloads = transfers.ReusableStream(lambda: self._download())
         self._uploads = transfers.ReusableStream(lambda: self._upload())
@@ -202,7 +204,9 @@ class ControllerClient:
         return TaskStream(self._tasks(), self._ledger)
 
     def sums(self) -> SumStream:
-        return SumStream(self._sums(), self._ledger)
+        """The stream stays open until it is closed or replaced, or until this client is closed."""
+        self._sum_stream = SumStream(self._sums(), self._ledger)  # gRPC cancels a call that has no reference.
+        return self._sum_stream
 
     async def download(self, lease_id: str, into: transfers.Incoming) -> None:
         """Start or resume a download. Also raises TransferError."""

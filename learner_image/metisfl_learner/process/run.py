@@ -257,8 +257,7 @@ async def report(
 
 
 async def _report_stop(client: ControllerClient, settings: Settings, reason: pb.LeaveReason.ValueType) -> None:
-    """Send the site's reason, if it has one, for a learner without a lease: one that imports its code, or has stopped
-    waiting for statistics."""
+    """Send the site's reason, if it has one, for a learner without a lease, such as one that imports its code."""
     if reason:
         with suppress(TimeoutError):
             async with asyncio.timeout(STOPPING_SECONDS):

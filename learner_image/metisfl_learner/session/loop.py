@@ -217,12 +217,11 @@ class Session:
         stream = self._client.sums()
         try:
             end = await sums.run(stream, lease_id)
-        except FatalError as error:
-            # Closing the stream ends the lease, and without one the controller cannot be told the cause.
-            await self._client.try_to_leave(self.lease, self._gate.release_error(error, share_text=self._share_errors))
-            raise
-        finally:
+        except (grpc.aio.AioRpcError, StreamClosedError):
+            # Anything else ends the learner, which needs the open stream's lease to tell the controller why.
             stream.close()
+            raise
+        stream.close()
         if end.stop:
             await self._worker.run(lambda: contribution.federation_ended(end.stop, end.statistics))
         return end.stop

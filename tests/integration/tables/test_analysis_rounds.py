@@ -23,16 +23,20 @@ from metisfl.extensions import Analysis, Question
 from metisfl.federation.terms import sharing_a_table
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
+from metisfl.spec.studies import ENTRYPOINT
 from metisfl_controller.conductor.sums.attempt import MaskedAttempt
 from metisfl_learner.adapters.statistics import StatisticsLearner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.process.run import run_learner
+from metisfl_learner.process.settings import Settings
+from metisfl_learner.user_code.worker import Worker
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_site_policy import entries, policy
 from tests.integration.tables.test_statistics_rounds import COLUMNS, MASKS, frame, short_grace  # noqa: F401
 from tests.integration.test_groups_in_process import running
-from tests.waiting import eventually
+from tests.waiting import eventually, until
 
 SPREAD = f"{__name__}:Spread"
 FAST = {"protocol": {"synchronous": {"roundDeadlineSeconds": 1}}}
@@ -250,12 +254,44 @@ async def test_earlier_learners_and_policies_without_analyses_are_refused_by_nam
     assert [len(entries(tmp_path / name, "sums")) for name in ("refusing", "agreeing")] == [0, 3]
 
 
+@asynccontextmanager
+async def whole_learner(folder, learners, **limits):
+    """One site that runs as in its own process, so that it leaves at its end. Yields its task, and a client."""
+    frame(0).to_csv(folder / "site.csv", index=False)
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": {"analyses": [SPREAD], **limits}}
+    (folder / "policy.yaml").write_text(json.dumps(document))
+    async with (
+        controller(folder, federation(learners, 1, **study())) as address,
+        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
+    ):
+        environment = {
+            "METISFL_CONTROLLER": address["grpc"],
+            "METISFL_ENTRYPOINT": ENTRYPOINT,
+            "METISFL_LEARNER_GROUP": "site",
+            "METISFL_LEARNER_ORDINAL": "0",
+            "METISFL_STATE_DIR": str(folder / "site"),
+            "METISFL_PARAMETERS": json.dumps({"data": str(folder / "site.csv")}),
+            "METISFL_POLICY": str(folder / "policy.yaml"),
+            "METISFL_BUDGET_DIR": str(folder / "records"),
+        }
+        yield asyncio.create_task(run_learner(Settings.from_environment(environment), Worker())), api
+
+
 async def test_the_controller_learns_why_a_site_has_refused_a_question(tmp_path):
-    async with federation_of(tmp_path, 1, study()) as (start, api):
+    async with whole_learner(tmp_path, 1, maxSums=1) as (learning, api):
         with pytest.raises(PolicyError, match=r"spec\.maxSums") as refusal:
-            await start(0, gate=policy(tmp_path / "gate", analyses=[SPREAD], maxSums=1))
+            await learning
         (learner,) = (await get(api, "federation"))["learners"]
         assert (learner["state"], learner["message"]) == ("Refused", refusal.value.message)
+
+
+async def test_a_site_that_is_stopped_while_it_waits_for_others_has_left(tmp_path):
+    async with whole_learner(tmp_path, 2) as (learning, api):
+        await until(lambda: get(api, "federation"), accept=lambda status: "1 of at least 2" in status["message"])
+        learning.cancel()
+        await asyncio.wait([learning])
+        (learner,) = (await get(api, "federation"))["learners"]
+        assert learner["state"] == "Left"
 
 
 async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp_path, monkeypatch):
