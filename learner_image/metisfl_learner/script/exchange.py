@@ -67,13 +67,19 @@ class Exchange:
     @classmethod
     def of_script(cls) -> Exchange | None:
         """None if this process was not started by a learner."""
-        folder = os.environ.get(LearnerVariable.EXCHANGE_DIR)
-        if folder and not Path(folder).is_dir():
+        if not (folder := os.environ.get(LearnerVariable.EXCHANGE_DIR)):
+            return None
+        exchange = cls(Path(folder))
+        exchange.exit_if_missing()
+        return exchange
+
+    def exit_if_missing(self) -> None:
+        """For scripts. Raises SystemExit if the folder does not exist."""
+        if not self.folder.is_dir():
             raise SystemExit(
-                f"metisfl: {folder} does not exist: the learner has ended, or this machine does not share its state "
-                "directory"
+                f"metisfl: {self.folder} does not exist: the learner has ended, or this machine does not share its "
+                "state directory"
             )
-        return cls(Path(folder)) if folder else None
 
     @property
     def alive(self) -> Path:

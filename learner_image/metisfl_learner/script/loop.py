@@ -124,6 +124,13 @@ class Loop:
             size = None if batch_size is None else _count("batch_size", batch_size, least=1)
             model = model_of(trained, send)
             self._join(model, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
+        try:
+            yield from self._serve(model)
+        except FileNotFoundError:
+            self._exchange.exit_if_missing()
+            raise
+
+    def _serve(self, model: Model) -> Iterator[Epoch]:
         for number in count(1):
             request = self._receive(number, model)
             if request["kind"] == "end":

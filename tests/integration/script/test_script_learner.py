@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -19,8 +20,10 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.spec.training import TrainingSpec
 from metisfl_learner import LearnerContext, PartitionPlace, TaskCancelled, TrainingTask
 from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, ScriptLearner
+from metisfl_learner.script.loop import Loop
 from metisfl_learner.usage import Usage
 from tests.integration.local.runs import alive
 from tests.waiting import eventually
@@ -57,6 +60,15 @@ def test_a_script_runs_alone(tmp_path):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("METISFL_")}
     subprocess.run([sys.executable, SCRIPT], cwd=tmp_path, env=environment, check=True, timeout=120)
     assert np.load(tmp_path / "final.npy").tolist() == [3, 3, 3]
+
+
+def test_a_script_says_that_its_learner_has_ended_and_removed_the_exchange(tmp_path, monkeypatch):
+    """As a job of a scheduler finds it, which the learner cannot signal."""
+    (folder := tmp_path / "exchange").mkdir()
+    monkeypatch.setattr("metisfl_learner.script.loop._end_with_learner", lambda _: None)
+    monkeypatch.setattr("metisfl_learner.script.loop.polls", lambda: [shutil.rmtree(folder)])
+    with pytest.raises(SystemExit, match="exchange does not exist: the learner has ended"):
+        next(Loop(Exchange(folder), None).run(dict(ZEROS), "trainable", 10, 0, None))
 
 
 def test_epochs_rows_and_settings_of_a_round(start, tmp_path):
