@@ -31,6 +31,7 @@ def curve(name, *steps):
 
 def results():
     cells = [{"count": 30, "percent": 33.333}, {}]
+    rounded = {"mean": 140.6, "deviation": 25.0, "rounded": True}
     return AnalysesDocument.model_validate(
         {
             "baseline": {
@@ -45,6 +46,7 @@ def results():
                         "kind": "Number",
                         "cells": [{"count": 90, "mean": -2.5, "deviation": 0.0123}] * 2,
                     },
+                    {"column": "pulse", "kind": "Number", "cells": [rounded, {}]},
                     {"column": ESCAPE, "kind": "Value", "value": FORMULA, "cells": cells},
                     {"column": ESCAPE, "kind": "Missing", "cells": cells},
                 ],

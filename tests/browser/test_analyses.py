@@ -69,6 +69,7 @@ def test_text_stays_text_and_readable(browser, report, screen):
     for text in (MARKUP, FORMULA, LONG, "2.00 (1.35 to 2.96)", "not estimable", "reference", "Odds ratio (log scale)"):
         assert text.replace(" ", "") in forest
     assert f"{MARKUP} (n\xa0=\xa090)" in browser.text("article table")
+    assert "≈140.6 (25)" in browser.text("article table")
     assert browser.text("#calibration figcaption").startswith("Calibration error 0.0467")
     assert [browser.text(each) for each in ("#curves", "#rounds", "#models", "#reached")] == [""] * 4
     assert browser.complaints() == []

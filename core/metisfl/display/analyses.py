@@ -89,7 +89,11 @@ def _baseline(result: TableResult) -> Iterator[str]:
 
 
 def _mean(cell: Cell) -> str:
-    return _HIDDEN if cell.mean is None else f"{_estimate(cell.mean)} ({_estimate(cell.deviation)})"
+    if cell.mean is None:
+        return _HIDDEN
+    mean, deviation = _estimate(cell.mean), _estimate(cell.deviation)
+    # Zeros after a rounded value would look like known digits.
+    return f"≈{float(mean):g} ({float(deviation):g})" if cell.rounded else f"{mean} ({deviation})"
 
 
 def _count(cell: Cell) -> str:

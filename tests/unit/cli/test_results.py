@@ -34,6 +34,7 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
     assert all(character.isprintable() for character in shown.stdout.replace("\n", ""))
     for line in (
         "change, mean (SD) -2.50 (0.012) -2.50 (0.012)",
+        "pulse, mean (SD) ≈140.6 (25) -",
         "missing 30 (33.3) -",
         "odds: Logistic regression; outcome ill; 180 rows, 66 events",
         f"{MARKUP} 0.6931 0.2 2.00 (1.35 to 2.96) <0.001",

@@ -57,7 +57,9 @@ function baselineView({ by, rows, minCount, groups, characteristics }, name) {
   return [description, table, hides ? element("p", { class: "soft" }, `– is unknown, or would reveal a count below ${minCount}.`) : undefined];
 }
 
-function baselineCell(kind, { count, percent, mean, deviation }) {
+function baselineCell(kind, { count, percent, mean, deviation, rounded }) {
+  // Zeros after a rounded value would look like known digits.
+  if (rounded) return `≈${Number(estimateText(mean))} (${Number(estimateText(deviation))})`;
   if (kind === "Number") return mean === undefined ? "–" : `${estimateText(mean)} (${estimateText(deviation)})`;
   return count === undefined ? "–" : `${count}${percent === undefined ? "" : ` (${percent.toFixed(1)})`}`;
 }
