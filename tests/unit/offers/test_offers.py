@@ -309,7 +309,7 @@ def test_offers_go_through_an_object_store_and_a_web_server(group):
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         address = f"http://127.0.0.1:{server.server_port}/bucket?signature=secret"
         group.edit("site-b", lambda spec: spec.update(inbox=address))
-        assert "no study has been offered" in group.site("site-b", "list")
+        assert f"no study has been offered in {address.partition('?')[0]}?…" in group.site("site-b", "list")
         options = ["--sites", group.root / "cards", "--sign", group.root / "signing", "--to", bucket.as_uri()]
         group.metisfl("offer", group.root / "one", *options)
         assert "one    waiting" in group.site("site-b", "list")
