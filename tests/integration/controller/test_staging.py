@@ -142,16 +142,16 @@ class TestWaiting:
 
     async def test_waiting_is_no_stall_and_no_silence(self, training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
         """Longer than a lease, and than a stream may be silent."""
-        monkeypatch.setattr(upload_call, "STALLED_SECONDS", 1.5)
-        async with training("a-0", "a-1", arrays=LARGE, lease_seconds=2, controller=memory(ONE_SLOT)) as table:
+        monkeypatch.setattr(upload_call, "STALLED_SECONDS", 3.0)
+        async with training("a-0", "a-1", arrays=LARGE, lease_seconds=3, controller=memory(ONE_SLOT)) as table:
             _, players, tasks = table
             buffer = players[0].layout.pack(LARGE)
             call = await begun(players[0], tasks[0], buffer)
             waiting = asyncio.create_task(players[1].upload(tasks[1]))
             for position in (1, 2):
-                await asyncio.sleep(1.2)
+                await asyncio.sleep(1.5)
                 await call.content(buffer, position * CHUNK_BYTES, (position + 1) * CHUNK_BYTES)
-            await asyncio.sleep(1.2)
+            await asyncio.sleep(1.5)
             assert not waiting.done()
             assert (await end(call, buffer, 3 * CHUNK_BYTES)).outcome == pb.OUTCOME_ACCEPTED
             assert (await waiting).outcome == pb.OUTCOME_ACCEPTED
