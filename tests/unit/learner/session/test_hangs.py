@@ -21,7 +21,7 @@ from metisfl_learner.user_code.worker import Call, Worker
 from tests.waiting import until
 
 STANDSTILL = """
-import asyncio, ctypes
+import asyncio, ctypes, signal
 from metisfl_learner.session import hangs
 
 async def main():
@@ -31,8 +31,9 @@ async def main():
     hold_the_lock()
 
 def hold_the_lock():
-    ctypes.PyDLL(None).sleep(60)
+    ctypes.PyDLL(None).getchar()  # until the test closes standard input
 
+signal.alarm(60)
 asyncio.run(main())
 """
 
@@ -92,7 +93,8 @@ async def test_a_slow_constructor_is_told_with_the_location_where_it_is(
 
 
 def test_code_that_lets_nothing_else_run_is_told_all_the_same() -> None:
-    with subprocess.Popen([sys.executable, "-c", STANDSTILL], stderr=subprocess.PIPE, text=True) as process:
-        is_shown = any("in hold_the_lock" in line for line in process.stderr)
-        process.kill()
-    assert is_shown
+    command = [sys.executable, "-c", STANDSTILL]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        assert any("in hold_the_lock" in line for line in process.stderr)
+        process.communicate(timeout=60)
+    assert process.returncode == 0
