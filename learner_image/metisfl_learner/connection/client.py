@@ -63,8 +63,8 @@ class TaskStream:
 
 
 class SumStream:
-    """An open Sums stream. When it closes, the controller ends the lease. It stays open if its user is cancelled, so
-    that a learner that stops can still leave."""
+    """An open Sums stream. Closing it ends the lease. Cancelling `send` or `receive` does not close it, because a
+    learner that is stopped needs its lease to leave."""
 
     def __init__(self, call: Any, ledger: Ledger) -> None:
         self._call = call

@@ -63,7 +63,7 @@ def test_a_script_runs_alone(tmp_path):
 
 
 def test_a_script_says_that_its_learner_has_ended_and_removed_the_exchange(tmp_path, monkeypatch):
-    """As a job of a scheduler finds it, which the learner cannot signal."""
+    """The learner cannot signal a scheduler's job, which only sees that the folder is gone."""
     (folder := tmp_path / "exchange").mkdir()
     monkeypatch.setattr("metisfl_learner.script.loop._end_with_learner", lambda _: None)
     monkeypatch.setattr("metisfl_learner.script.loop.polls", lambda: [shutil.rmtree(folder)])

@@ -256,7 +256,7 @@ async def test_earlier_learners_and_policies_without_analyses_are_refused_by_nam
 
 @asynccontextmanager
 async def whole_learner(folder, learners, **limits):
-    """One site that runs as in its own process, so that it leaves at its end. Yields its task, and a client."""
+    """Runs one site with `run_learner`, which also calls Leave when it ends. Yields its task, and a client."""
     frame(0).to_csv(folder / "site.csv", index=False)
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": {"analyses": [SPREAD], **limits}}
     (folder / "policy.yaml").write_text(json.dumps(document))

@@ -80,7 +80,7 @@ class SumStreams:
         self._step = None
         for stream in step.awaited:
             late = self.is_open(stream)
-            step.problems[stream.learner] = f"no reply within {seconds:g} s" if late else "it has left or was lost"
+            step.problems[stream.learner] = f"no reply within {seconds:g} s" if late else "left or lost its connection"
         return step.accepted, step.problems
 
     async def changed(self) -> None:
