@@ -23,7 +23,7 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.differential_privacy.budget import Budget
 from metisfl.differential_privacy.integer_noise import SCALE, with_noise
 from metisfl.differential_privacy.shares import metrics_noise, statistics_cost, statistics_noise
-from metisfl.private_metrics import NoisyCounts, Predictions
+from metisfl.metrics.private import NoisyCounts, Predictions
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted

@@ -29,11 +29,11 @@ from metisfl.wire.limits import CHUNK_BYTES
 from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import LOSSLESS
+from metisfl_bench.bandwidth import ReadProbe
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.machine import last_level_cache_bytes
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.kernels import runtime
-from metisfl_controller.aggregation.kernels.bandwidth import ReadProbe
 from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.memory import MemoryPlan, sums_bytes
 from metisfl_controller.aggregation.registry import kernels_of

@@ -15,9 +15,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl import calibration, roc
-from metisfl.pooled_metrics import AUC, C_INDEX, CALIBRATION, CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
-from metisfl.private_metrics import NOISY_COUNTS, PREDICTIONS, Predictions
+from metisfl.metrics import calibration, roc
+from metisfl.metrics.pooled import AUC, C_INDEX, CALIBRATION, CONFUSION_MATRIX, MAX_SUMS, POOLED_METRICS, Sums, sums_of
+from metisfl.metrics.private import NOISY_COUNTS, PREDICTIONS, Predictions
 from metisfl_learner.concordance import count_pairs
 
 _OF_CLASSES = ("precision", "recall", "f1")

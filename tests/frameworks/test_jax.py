@@ -14,7 +14,7 @@ import pandas as pd
 import pytest
 from sklearn.metrics import f1_score
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 

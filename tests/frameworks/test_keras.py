@@ -13,7 +13,7 @@ import pandas as pd
 import pytest
 from sklearn.metrics import f1_score, r2_score
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask

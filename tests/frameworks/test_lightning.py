@@ -15,7 +15,7 @@ from torch.nn.functional import cross_entropy
 from torch.optim import SGD, Adam, lr_scheduler
 from torch.utils.data import DataLoader, TensorDataset
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.lightning import LightningLearner
 from metisfl_learner.adapters.torch import TorchLearner

@@ -18,7 +18,7 @@ from transformers import (
     EncoderDecoderModel,
 )
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
 from tests.frameworks.test_transformers import classifier, language_model, texts

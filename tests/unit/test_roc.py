@@ -6,8 +6,9 @@ from sklearn.datasets import make_classification
 from sklearn.linear_model import SGDClassifier
 from sklearn.metrics import roc_auc_score, roc_curve
 
-from metisfl import logs, roc
-from metisfl.pooled_metrics import total_of, values_of
+from metisfl import logs
+from metisfl.metrics import roc
+from metisfl.metrics.pooled import total_of, values_of
 from metisfl_learner import LearnerContext, PartitionPlace, TrainingTask
 from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
 from metisfl_learner.pooling import PooledMetrics

@@ -13,13 +13,13 @@ from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
 from metisfl.api.analyses import AnalysesDocument, Problem, ProblemReason
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
-from metisfl.display.formatting import plural
 from metisfl.federation.terms import sharing_a_table, table_of
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
+from metisfl.text import plural
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections

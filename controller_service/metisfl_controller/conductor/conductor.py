@@ -13,7 +13,7 @@ from typing import BinaryIO, assert_never
 from metisfl.api import FederationState
 from metisfl.federation.terms import required_capabilities
 from metisfl.logs import ContextLogger
-from metisfl.pooled_metrics import sums_of
+from metisfl.metrics.pooled import sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.protocol import ProtocolType

@@ -10,7 +10,6 @@ from dataclasses import replace
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.display.formatting import plural
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.table import StatisticsMode, TableSpec
@@ -19,6 +18,7 @@ from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
 from metisfl.tables.questions import Histograms, Moments, Presence, Question
 from metisfl.tables.statistics import statistics_of
+from metisfl.text import plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from metisfl import calibration, roc
 from metisfl.api import (
     ActivityDocument,
     CalibrationBin,
@@ -28,7 +27,8 @@ from metisfl.api import (
 )
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
-from metisfl.pooled_metrics import AUC, CALIBRATION, CONFUSION_MATRIX
+from metisfl.metrics import calibration, roc
+from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor

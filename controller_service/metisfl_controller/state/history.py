@@ -8,8 +8,8 @@ import sys
 from collections.abc import Mapping
 
 from metisfl.api import BestVersion
-from metisfl.pooled_metrics import sums_of
-from metisfl.private_metrics import NOISY_COUNTS
+from metisfl.metrics.pooled import sums_of
+from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.best import BestSpec
 from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed

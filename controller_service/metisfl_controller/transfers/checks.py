@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 
 from metisfl.differential_privacy.accountant import as_divergences
-from metisfl.pooled_metrics import POOLED_METRICS, sums_of
+from metisfl.metrics.pooled import POOLED_METRICS, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.codecs import Codec, Encoding

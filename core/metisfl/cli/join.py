@@ -180,7 +180,7 @@ def join(
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
     """
-    from metisfl import commands
+    from metisfl import script_command
     from metisfl.cli.extras import require
     from metisfl.sites.bundle import BundleError, read_bundle
     from metisfl.sites.environment import Site, SiteError, environment
@@ -202,8 +202,8 @@ def join(
         raise click.UsageError(f"{file}: cannot be read: {error.strerror or error}") from error
     if command and entrypoint is not None:
         raise click.UsageError("give either --entrypoint or a command")
-    entrypoint = commands.ENTRYPOINT if command else entrypoint or bundle.spec.entrypoint
-    if entrypoint == commands.ENTRYPOINT and not command and not decline:
+    entrypoint = script_command.ENTRYPOINT if command else entrypoint or bundle.spec.entrypoint
+    if entrypoint == script_command.ENTRYPOINT and not command and not decline:
         raise click.UsageError(
             f"this federation trains with a script; say how yours starts, as in: metisfl join {file} -- python train.py"
         )
@@ -228,7 +228,7 @@ def join(
     if policy is not None:
         variables[LearnerVariable.POLICY] = str(policy.absolute())
     if command:
-        variables |= commands.Command(command, Path.cwd()).variables()
+        variables |= script_command.Command(command, Path.cwd()).variables()
     if divide_rows:
         variables[LearnerVariable.DIVIDE_ROWS] = "true"
     if fixed_seeds:

@@ -18,7 +18,8 @@ from metisfl.api.analyses import (
     Term,
     TreesResult,
 )
-from metisfl.display.formatting import number, plural, printable
+from metisfl.display.formatting import number, printable
+from metisfl.text import plural
 
 _HIDDEN = "-"
 _MAX_DECIMALS = 8

@@ -10,6 +10,7 @@ from metisfl.spec import Federation
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.termination import MetricSource
 from metisfl.spec.transport import CodecName, CompressionType, TransportSpec
+from metisfl.text import plural
 
 
 def duration(span: timedelta) -> str:
@@ -149,7 +150,3 @@ def compiling(progress: KernelProgress) -> str:
 def printable(text: str) -> str:
     """A user's text without the characters that would control a terminal."""
     return "".join(character if character.isprintable() else "?" for character in text)
-
-
-def plural(count: int, noun: str) -> str:
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"

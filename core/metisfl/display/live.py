@@ -19,7 +19,6 @@ from metisfl.display.formatting import (
     goal,
     has_problem,
     number,
-    plural,
     shape,
     size,
     state_name,
@@ -28,6 +27,7 @@ from metisfl.display.formatting import (
 from metisfl.display.interface import Snapshot
 from metisfl.display.trends import sparkline, trends
 from metisfl.spec import Federation
+from metisfl.text import plural
 
 _MOST_ROWS = 16
 _MOST_ERRORS = 3

@@ -16,13 +16,13 @@ from metisfl.display.formatting import (
     evaluators_name,
     goal,
     number,
-    plural,
     shape,
     state_name,
     training_name,
 )
 from metisfl.display.interface import Snapshot
 from metisfl.spec import Federation
+from metisfl.text import plural
 
 _TRAINING = "training"
 _BEFORE_ROUNDS = (None, FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)

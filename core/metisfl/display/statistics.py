@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
-from metisfl.display.formatting import plural, printable
+from metisfl.display.formatting import printable
+from metisfl.text import plural
 
 _BARS = " ▁▂▃▄▅▆▇█"
 _WIDTH = 20

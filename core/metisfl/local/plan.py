@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.code_digest import code_of
-from metisfl.commands import Command
 from metisfl.federation.groups import ENTRYPOINT as AGGREGATOR_ENTRYPOINT
 from metisfl.host.gpus import SHARING_VARIABLES
 from metisfl.host.search_path import python_path
 from metisfl.local.folder.address import from_this_machine
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.local.processes.group import Launch
+from metisfl.script_command import Command
 from metisfl.spec import Federation
 from metisfl.variables import ControllerVariable, LearnerVariable, inherited
 

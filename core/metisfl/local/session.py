@@ -27,7 +27,6 @@ from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog, read_rounds
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
-from metisfl.display.formatting import plural
 from metisfl.display.interface import Display, Snapshot
 from metisfl.display.warnings import NewWarnings
 from metisfl.encryption.downloads import decrypting
@@ -44,6 +43,7 @@ from metisfl.local.processes.restarts import decide_controller, decide_evaluator
 from metisfl.local.processes.supervisor import Supervisor
 from metisfl.local.results.outcome import shown_path
 from metisfl.spec import Federation
+from metisfl.text import plural
 from metisfl.variables import LearnerVariable
 
 

@@ -12,11 +12,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from metisfl.code_digest import code_of
-from metisfl.commands import Command
 from metisfl.display.interface import Display
 from metisfl.exits import POLICY_REFUSAL
+from metisfl.federation.group_terms import GroupTerms
 from metisfl.federation.groups import ENTRYPOINT, LEARNERS
-from metisfl.federation.site_terms import SiteTerms
 from metisfl.host.platforms import usable_processors
 from metisfl.local.folder.marker import MARKER, RunIdentity
 from metisfl.local.folder.run_folder import RunFolder
@@ -25,6 +24,7 @@ from metisfl.local.processes.group import Launch
 from metisfl.local.results.outcome import FailedProcess, Outcome
 from metisfl.local.run import run_federation
 from metisfl.local.session import Limits
+from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.variables import LearnerVariable
 
@@ -152,7 +152,7 @@ def _prepare_rows(folder: RunFolder, site: SiteGroup) -> dict[str, str]:
     return {LearnerVariable.GROUP_ROWS: str(rows), LearnerVariable.GROUP_SIZE: str(site.learners)}
 
 
-def prepare_folder(folder: RunFolder, federation: Federation, terms: SiteTerms) -> str:
+def prepare_folder(folder: RunFolder, federation: Federation, terms: GroupTerms) -> str:
     """Resume the group in a subfolder of the aggregator's state directory, or start one. Returns its uid.
 
     If the parent was restored from an earlier federation, the group continues that one's group in the same way. The
@@ -160,7 +160,7 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: SiteTerms) 
     learners keep their state directories, like a learner without an aggregator.
     """
     state = folder.root.parent
-    before, run = SiteTerms.saved(state), RunIdentity.of(folder.root)
+    before, run = GroupTerms.saved(state), RunIdentity.of(folder.root)
     earlier = None
     if run is not None and before is not None and before.federation_uid != terms.federation_uid:
         if before.federation_uid in terms.earlier_uids:
@@ -174,8 +174,8 @@ def prepare_folder(folder: RunFolder, federation: Federation, terms: SiteTerms) 
     return uid
 
 
-def _request_terms(variables: Mapping[str, str]) -> SiteTerms:
+def _request_terms(variables: Mapping[str, str]) -> GroupTerms:
     asked = subprocess.run(_TERMS, env=dict(variables), stdout=subprocess.PIPE, check=False)
     if asked.returncode:
         raise TermsError(asked.returncode)
-    return SiteTerms.model_validate_json(asked.stdout)
+    return GroupTerms.model_validate_json(asked.stdout)

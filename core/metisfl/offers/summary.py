@@ -6,13 +6,13 @@ import difflib
 import re
 from collections.abc import Iterator, Mapping
 
-from metisfl.display.formatting import plural
 from metisfl.offers.offer import Offer
 from metisfl.offers.settings import Dataset
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import AnalysisType
 from metisfl.spec.protocol import ProtocolType
+from metisfl.text import plural
 
 _READABLE = "not masked: the coordinator can read each one"
 _PROTECTION = {

@@ -6,8 +6,9 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from metisfl.display.formatting import number, plural, size
+from metisfl.display.formatting import number, size
 from metisfl.sites.ledger import Entry
+from metisfl.text import plural
 
 _TERMS = ("federation", "learnerId", "entrypoint", "command", "parameters", "ownParameters", "analyses")
 _UPLOADS = ("model", "update", "frozen")

@@ -11,8 +11,8 @@ from typing import Annotated, Literal, Self
 
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, model_validator
 
-from metisfl import commands
 from metisfl.schemes import Scheme
+from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec import studies
 from metisfl.spec.aggregation import AggregationSpec
 from metisfl.spec.aggregators import ParentSpec
@@ -101,7 +101,7 @@ class FederationSpec(SpecModel):
 
     @model_validator(mode="after")
     def _analyses_have_their_learner(self) -> Self:
-        if self.analyses is not None and self.learner.entrypoint == commands.ENTRYPOINT and not self.learner.command:
+        if self.analyses is not None and self.learner.entrypoint == SCRIPT and not self.learner.command:
             # A default in the schema cannot depend on another field.
             object.__setattr__(self, "learner", self.learner.model_copy(update={"entrypoint": studies.ENTRYPOINT}))
         return self

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl import commands
+from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
 
@@ -21,7 +21,7 @@ class SourceRef(SpecModel):
 class LearnerSpec(SpecModel):
     """The code that every learner runs."""
 
-    entrypoint: Entrypoint = commands.ENTRYPOINT
+    entrypoint: Entrypoint = SCRIPT
     """Python class to run, as module:Class. It is part of the learner image or of the ConfigMap in sourceRef.
     Required unless command or spec.analyses is set; the default is the class that runs these."""
 
@@ -79,10 +79,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         message="set either learner.entrypoint, the class of your learner, or learner.command, which starts your "
         "script, or analyses",
         holds=lambda spec: (
-            "analyses" in spec
-            or ("command" in spec["learner"]) == (spec["learner"]["entrypoint"] == commands.ENTRYPOINT)
+            "analyses" in spec or ("command" in spec["learner"]) == (spec["learner"]["entrypoint"] == SCRIPT)
         ),
-        cel=f"has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == '{commands.ENTRYPOINT}')",
+        cel=f"has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == '{SCRIPT}')",
     ),
     _not_with_command(
         "learner.sameCode",

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import Field, TypeAdapter
 
-from metisfl import commands
+from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec
 from metisfl.spec.constraint import Constraint, Json
 from metisfl.spec.privacy import NOT_CKKS, is_ckks
@@ -61,7 +61,7 @@ def _requires(message: str, holds: Callable[[Json], bool], cel: str) -> Constrai
 def _has_no_code(spec: Json) -> bool:
     learner = spec["learner"]
     # An external site chooses the class of its group's learners.
-    return "command" not in learner and ("parent" in spec or learner["entrypoint"] in (commands.ENTRYPOINT, ENTRYPOINT))
+    return "command" not in learner and ("parent" in spec or learner["entrypoint"] in (SCRIPT, ENTRYPOINT))
 
 
 CONSTRAINTS: tuple[Constraint, ...] = (
@@ -69,8 +69,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     _requires(
         "cannot be combined with learner.entrypoint or learner.command: a federation either analyses or trains",
         _has_no_code,
-        "!has(self.learner.command) && "
-        f"(has(self.parent) || self.learner.entrypoint in {[commands.ENTRYPOINT, ENTRYPOINT]})",
+        f"!has(self.learner.command) && (has(self.parent) || self.learner.entrypoint in {[SCRIPT, ENTRYPOINT]})",
     ),
     _requires(
         "cannot be combined with table.statistics Only: use an analysis of type Table, or another federation",

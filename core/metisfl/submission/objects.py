@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from metisfl import workspace
-from metisfl.display.formatting import plural, size
+from metisfl.display.formatting import size
 from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
 from metisfl.submission import NeedsImageError, SubmissionError
 from metisfl.submission.project import Project
 from metisfl.submission.requirements import Pinned, pin
+from metisfl.text import plural
 
 MAX_BYTES = 1_000_000
 """Of the compressed files and the pins. A ConfigMap holds 1 MiB."""

@@ -10,7 +10,7 @@ from pathlib import Path
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest, RequestedRoundDocument
 from metisfl.api.transport import http_client
-from metisfl.federation.site_terms import SiteTerms
+from metisfl.federation.group_terms import GroupTerms
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.input_names import InputNames
@@ -50,7 +50,7 @@ class Aggregator(Learner):
         """Identifies the task whose round `evaluate_before_training` has started."""
         self._result: TrainingResult | None = None
         """The result of that round, if another request has replaced it in the group's controller."""
-        _warn_of_site_terms(context)
+        _warn_of_group_terms(context)
 
         if context.tables.analyses:
             raise StatisticsNeeded(GroupAnalyses(self._group))
@@ -153,9 +153,9 @@ class Aggregator(Learner):
         return Evaluation(means.examples, means.metrics, metric_examples=means.metric_examples, sums=means.sums)
 
 
-def _warn_of_site_terms(context: LearnerContext) -> None:
+def _warn_of_group_terms(context: LearnerContext) -> None:
     """At an external site, report how the running group differs from what the federation asks for."""
-    terms = SiteTerms.saved(context.state_dir) if context.state_dir else None
+    terms = GroupTerms.saved(context.state_dir) if context.state_dir else None
     if terms is None:
         return
     for reason, message in terms.warnings.items():

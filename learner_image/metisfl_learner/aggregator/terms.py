@@ -1,6 +1,6 @@
 """`python -m metisfl_learner.aggregator.terms`: asks the controller for an aggregator's terms and prints them as JSON.
 
-An aggregator at an external site must know them before its group can start (`metisfl.federation.site_terms`). The
+An aggregator at an external site must know them before its group can start (`metisfl.federation.group_terms`). The
 settings are those of the aggregator, which then uses the certificate that this process enrolled for.
 
 With a message as its argument, it reports instead that a learner of the group has refused these terms or a task.
@@ -20,8 +20,8 @@ import grpc.aio
 import numpy as np
 
 from metisfl.code_digest import Code
+from metisfl.federation.group_terms import GroupTerms
 from metisfl.federation.inheritance import CLIP_NORM, DIFFERENTIAL_PRIVACY, MASKS
-from metisfl.federation.site_terms import SiteTerms
 from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
@@ -59,7 +59,7 @@ def main(refusal: str = "") -> int:
         if refusal:
             asyncio.run(report_refusal(settings, refusal))
             return ExitCode.FINISHED
-        terms = site_terms(asyncio.run(ask(settings)), settings.parameters)
+        terms = group_terms(asyncio.run(ask(settings)), settings.parameters)
     except SettingsError as error:
         print(error, file=sys.stderr)
         return ExitCode.SETTINGS
@@ -70,12 +70,12 @@ def main(refusal: str = "") -> int:
     return ExitCode.FINISHED
 
 
-def site_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> SiteTerms:
+def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> GroupTerms:
     """Raises FatalError if this release cannot run a group on these terms."""
     group, _, ordinal = response.learner_id.rpartition("-")
     try:
         partition = PartitionSpec(index=response.partition.index, count=response.partition.count)
-        terms = SiteTerms(
+        terms = GroupTerms(
             parent=ParentSpec(federation=response.federation, group=group, ordinal=int(ordinal), partition=partition),
             federation_uid=response.federation_uid,
             earlier_uids=list(response.earlier_uids),
@@ -93,7 +93,7 @@ def site_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) -> 
     return terms
 
 
-def _check_budget(terms: SiteTerms, response: pb.JoinResponse) -> None:
+def _check_budget(terms: GroupTerms, response: pb.JoinResponse) -> None:
     """The group must have the budget that the aggregator accepts. Raises ValueError."""
     inherited = terms.settings.get(DIFFERENTIAL_PRIVACY)
     budget = None if inherited is None else differential_privacy_of(DifferentialPrivacySpec.model_validate(inherited))

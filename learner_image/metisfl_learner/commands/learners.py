@@ -12,11 +12,11 @@ from tempfile import TemporaryDirectory
 
 import click
 
-from metisfl.commands import Command
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.host.search_path import put_standard_library_first
 from metisfl.local.definition import Definition, DefinitionError
 from metisfl.local.folder.run_folder import RunFolder
+from metisfl.script_command import Command
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, SpecError, parse_federation
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded

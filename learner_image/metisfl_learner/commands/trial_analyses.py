@@ -9,9 +9,10 @@ from dataclasses import replace
 from metisfl.analyses.course import Course
 from metisfl.analyses.sums import Step
 from metisfl.api.analyses import AnalysisResult
-from metisfl.display.formatting import plural, size
+from metisfl.display.formatting import size
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
+from metisfl.text import plural
 from metisfl_learner.commands import trial
 from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
 from metisfl_learner.terms import Terms

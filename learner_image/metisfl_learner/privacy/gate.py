@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from metisfl.code_digest import Code
 from metisfl.logs import ContextLogger
-from metisfl.pooled_metrics import AUC, POOLED_METRICS, sums_of
-from metisfl.private_metrics import METRICS, NOISY_COUNTS
+from metisfl.metrics.pooled import AUC, POOLED_METRICS, sums_of
+from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sums import Summands

@@ -16,7 +16,7 @@ import numpy as np
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.integer_noise import SCALE, with_noise
 from metisfl.differential_privacy.shares import metrics_noise, statistics_noise
-from metisfl.private_metrics import NOISY_COUNTS
+from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import read_checked, write_checked
 from metisfl.wire.layout import Buffer

@@ -12,7 +12,7 @@ from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
-from metisfl.private_metrics import METRICS, NOISY_COUNTS
+from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl_learner.exits import ExitCode, FatalError

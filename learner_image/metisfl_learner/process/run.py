@@ -12,10 +12,10 @@ import grpc.aio
 
 from metisfl import __version__, logs
 from metisfl.code_digest import Code, code_of
-from metisfl.commands import ENTRYPOINT as SCRIPT
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.outcome import LEAVING_FILE, JoinOutcome
 from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import PROTOCOL_VERSION

@@ -9,9 +9,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from metisfl.commands import Command
 from metisfl.encryption.keys import ModelKey, ModelKeyError
 from metisfl.logs import LogFormat
+from metisfl.script_command import Command
 from metisfl.settings import SettingsReader
 from metisfl.sites.record import records_folder
 from metisfl.variables import LearnerVariable as Variable

@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from metisfl.commands import Command
+from metisfl.script_command import Command
 from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.learner import LearnerContext, Progress

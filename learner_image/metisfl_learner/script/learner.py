@@ -12,7 +12,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from metisfl.commands import Command
+from metisfl.script_command import Command
 from metisfl.wire.tensor_files import mapped
 from metisfl_learner.learner import (
     Evaluation,

@@ -13,7 +13,7 @@ import numpy as np
 import threadpoolctl
 
 from metisfl.logs import ContextLogger
-from metisfl.private_metrics import PREDICTIONS, Predictions
+from metisfl.metrics.private import PREDICTIONS, Predictions
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import PARTIAL_MODELS, Need
 from metisfl.wire.codecs import CodecError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from metisfl.pooled_metrics import scaled_sums
+from metisfl.metrics.pooled import scaled_sums
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.layout import Layout, is_float

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from metisfl.logs import ContextLogger
-from metisfl.private_metrics import NOISY_COUNTS
+from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR

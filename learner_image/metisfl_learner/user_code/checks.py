@@ -10,8 +10,8 @@ from typing import Any
 
 import numpy as np
 
-from metisfl.pooled_metrics import CONFUSION_MATRIX, sums_of, values_of
-from metisfl.private_metrics import PREDICTIONS
+from metisfl.metrics.pooled import CONFUSION_MATRIX, sums_of, values_of
+from metisfl.metrics.private import PREDICTIONS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.input_names import NO_NAMES, InputNames

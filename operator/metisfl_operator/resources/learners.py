@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from metisfl.commands import Command
 from metisfl.federation.names import MODEL_KEY_ENTRY, mounted_key_secret
+from metisfl.script_command import Command
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.groups import LearnerStorage
 from metisfl.variables import LearnerVariable

@@ -13,7 +13,7 @@ from dataclasses import replace
 from multiprocessing.connection import Connection
 
 from metisfl.archive.manifest import FROZEN_FILE, HISTORY, MODELS
-from metisfl.display.formatting import compiling, plural
+from metisfl.display.formatting import compiling
 from metisfl.display.warnings import NewWarnings
 from metisfl.extensions.loading import ExtensionError, load_all
 from metisfl.federation.terms import transport_of
@@ -22,6 +22,7 @@ from metisfl.local.plan import THREAD_VARIABLES
 from metisfl.local.results.outcome import Outcome
 from metisfl.local.run import Failure
 from metisfl.logs import logger
+from metisfl.text import plural
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus

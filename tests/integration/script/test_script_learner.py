@@ -15,7 +15,7 @@ import pytest
 from safetensors.numpy import save_file
 
 from metisfl import logs
-from metisfl.commands import Command
+from metisfl.script_command import Command
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.training import TrainingSpec
 from metisfl_learner import LearnerContext, PartitionPlace, TaskCancelled, TrainingTask

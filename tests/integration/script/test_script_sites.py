@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file, save_file
 
-from metisfl.commands import ENTRYPOINT
+from metisfl.script_command import ENTRYPOINT
 from tests.integration.local.runs import alive
 from tests.integration.script.test_script_learner import SCRIPT, pids
 

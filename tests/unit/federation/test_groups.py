@@ -18,7 +18,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation, SpecError, parse_federation
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.field_table import ROWS, InGroups
-from metisfl_learner.aggregator.terms import site_terms
+from metisfl_learner.aggregator.terms import group_terms
 from metisfl_learner.exits import FatalError
 
 
@@ -146,7 +146,7 @@ def at_site(learners, others=0, **response):
         "federation_uid": "u",
     } | response
     joined = pb.JoinResponse(learner_id="a-1", federation="whole", partition={"index": 1, "count": 5}, **response)
-    terms = site_terms(joined, {"data": "here"}).for_size(learners + others)
+    terms = group_terms(joined, {"data": "here"}).for_size(learners + others)
     return terms.federation("own:Class", SiteGroup("own:Class", learners, others, None, Path()).members), terms
 
 

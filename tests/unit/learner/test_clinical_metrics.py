@@ -7,8 +7,8 @@ from scipy.special import expit
 from sklearn.calibration import calibration_curve
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 
-from metisfl import calibration
-from metisfl.pooled_metrics import sums_of, total_of, values_of
+from metisfl.metrics import calibration
+from metisfl.metrics.pooled import sums_of, total_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner.adapters.sklearn import SklearnLearner

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from sklearn import metrics as oracle
 
-from metisfl.pooled_metrics import total_of, values_of
+from metisfl.metrics.pooled import total_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.transfers.checks import UploadError, check_evaluation
 from metisfl_learner import Evaluation

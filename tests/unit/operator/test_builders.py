@@ -11,7 +11,7 @@ from typing import Any
 import kubernetes_validate
 import pytest
 
-from metisfl import commands
+from metisfl import script_command
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation, parse_federation
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
@@ -362,9 +362,9 @@ def test_a_command_reaches_the_learners_pods_unexpanded(objects: Callable[..., O
     workload = made["StatefulSet", "demo-a"]
     variables = environment_of(workload)
     mounts = {mount["name"]: mount["mountPath"] for mount in container_of(workload)["volumeMounts"]}
-    assert variables[LearnerVariable.ENTRYPOINT] == commands.ENTRYPOINT
+    assert variables[LearnerVariable.ENTRYPOINT] == script_command.ENTRYPOINT
     assert "$" not in variables[LearnerVariable.COMMAND]
-    command = commands.Command.of_environment(variables)
+    command = script_command.Command.of_environment(variables)
     assert command.arguments == ["python", *arguments]
     assert str(command.folder) == variables["PYTHONPATH"]
     assert str(command.folder) in mounts.values()

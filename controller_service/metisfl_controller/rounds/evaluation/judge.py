@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from metisfl.api.warnings import WarningReason
-from metisfl.private_metrics import NOISY_COUNTS
+from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.spec.termination import MetricSource
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.termination import Observed, Termination

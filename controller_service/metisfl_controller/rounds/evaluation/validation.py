@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from metisfl.api.reasons import RunReason
-from metisfl.display.formatting import plural
+from metisfl.text import plural
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion

@@ -6,8 +6,8 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from metisfl.pooled_metrics import Sums, total_of, values_of
-from metisfl.private_metrics import NOISY_COUNTS, NoisyCounts
+from metisfl.metrics.pooled import Sums, total_of, values_of
+from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 

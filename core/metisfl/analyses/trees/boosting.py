@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl import roc
 from metisfl.analyses.built_in import BuiltIn, Floats, code_counts, named, power_sums, rough_scale
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.trees import bins
@@ -19,6 +18,7 @@ from metisfl.analyses.trees.export import xgboost_model
 from metisfl.analyses.trees.forest import Forest
 from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, Loss
 from metisfl.api.analyses import Problem, ProblemReason, TreesResult
+from metisfl.metrics import roc
 from metisfl.spec.analyses import Family, tree_bins
 
 _SETTING = ("grids", "cuts", "logistic", "outcome", "rounding")

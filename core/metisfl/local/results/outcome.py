@@ -12,9 +12,10 @@ from metisfl.api import BestVersion, PrivacyDocument, WarningDocument
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.display.analyses import analyses_lines
-from metisfl.display.formatting import best_text, duration, evaluators_name, number, plural
+from metisfl.display.formatting import best_text, duration, evaluators_name, number
 from metisfl.display.warnings import warning_lines
 from metisfl.local.folder.run_folder import RunFolder
+from metisfl.text import plural
 
 INTERRUPTED_EXIT = 130
 

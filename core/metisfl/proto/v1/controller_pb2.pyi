@@ -656,7 +656,7 @@ class DifferentialPrivacy(_message.Message):
     noise_multiplier: _builtins.float
     """0 means that the learner computes it, so that the budget lasts for PrivacyPlan.rounds."""
     private_evaluations: _builtins.int
-    """If not 0: evaluations have only a histogram with noise (metisfl.private_metrics), for so many versions."""
+    """If not 0: evaluations have only a histogram with noise (metisfl.metrics.private), for so many versions."""
     persons: _builtins.bool
     """The unit is a person. Batch sizes and all numbers of examples then count persons."""
     def __init__(
@@ -1260,7 +1260,7 @@ Global___Evaluation: _TypeAlias = Evaluation  # noqa: Y015
 
 @_typing.final
 class MetricSums(_message.Message):
-    """The sums behind a pooled metric, over one learner's held-out examples. See metisfl.pooled_metrics."""
+    """The sums behind a pooled metric, over one learner's held-out examples. See metisfl.metrics.pooled."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

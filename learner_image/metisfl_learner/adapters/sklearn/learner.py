@@ -13,7 +13,7 @@ from sklearn.base import is_classifier, is_clusterer, is_regressor
 from sklearn.metrics import log_loss, mean_squared_error
 from sklearn.neural_network import MLPClassifier
 
-from metisfl.pooled_metrics import CALIBRATION
+from metisfl.metrics.pooled import CALIBRATION
 from metisfl.wire.input_names import COLUMNS, InputNames
 from metisfl.wire.model_files import check_input_names
 from metisfl_learner.adapters.columns import columns_of

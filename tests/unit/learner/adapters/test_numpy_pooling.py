@@ -7,7 +7,7 @@ import pytest
 from scipy.special import expit, softmax
 from sklearn.metrics import f1_score, log_loss, r2_score, roc_auc_score
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner.adapters.numpy import NumpyLearner
 
 RANDOM = np.random.default_rng(0)

@@ -9,7 +9,7 @@ from sklearn.metrics import f1_score, r2_score
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer, StandardScaler
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.sklearn import SklearnLearner
 

@@ -6,7 +6,7 @@ from sklearn import metrics as oracle
 from torch import nn
 from torch.nn import functional
 
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl_learner.adapters.torch import TorchLearner
 from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS
 

@@ -11,7 +11,7 @@ from sklearn.linear_model import LogisticRegression
 from metisfl.differential_privacy.budget import Budget
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, fixed_values
 from metisfl.federation.terms import required_capabilities
-from metisfl.pooled_metrics import values_of
+from metisfl.metrics.pooled import values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE, BudgetFile
 from metisfl.sites.policy import PolicySpec

@@ -15,8 +15,8 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl import calibration, roc
-from metisfl.private_metrics import BINS, NOISY_COUNTS
+from metisfl.metrics import calibration, roc
+from metisfl.metrics.private import BINS, NOISY_COUNTS
 
 Sums: TypeAlias = NDArray[np.float64]
 
@@ -128,7 +128,7 @@ POOLED_METRICS: Mapping[str, PooledMetric] = {
     "r2": PooledMetric(4, _r2, _add_moments, signed_rows=(2,), mean_rows=(2,)),
     # Rows: tokens, and their cross-entropy in nats.
     "perplexity": PooledMetric(2, _perplexity),
-    # Rows: counts with noise, and its variance. Only a site's gate makes these, see `metisfl.private_metrics`.
+    # Rows: counts with noise, and its variance. Only a site's gate makes these, see `metisfl.metrics.private`.
     NOISY_COUNTS: PooledMetric(2, None, signed_rows=(0,)),
 }
 

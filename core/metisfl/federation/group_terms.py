@@ -18,7 +18,7 @@ from metisfl.spec.privacy import MAX_LEARNERS, SecureAggregationSpec
 _FILE = "group-terms.json"
 
 
-class SiteTerms(BaseModel):
+class GroupTerms(BaseModel):
     """The parent's response to the aggregator's Join, as far as it concerns the group."""
 
     model_config = ConfigDict(frozen=True)

@@ -1,0 +1,1 @@
+"""Metrics over the held-out examples of all sites, computed from sums. Pure."""

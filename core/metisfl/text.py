@@ -1,0 +1,23 @@
+"""Counts and lists in messages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+
+def plural(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def shortened(items: Iterable[str], most: int) -> list[str]:
+    """The first `most` items, followed by "and N more" if there are others."""
+    shown = list(items)
+    if len(shown) > most:
+        shown[most:] = [f"and {len(shown) - most} more"]
+    return shown
+
+
+def listed(names: Iterable[str], most: int = 10) -> str:
+    """The first `most` names, and how many are left out: "a, b and 3 more". Empty without names."""
+    shown = shortened(names, most)
+    return " ".join(filter(None, (", ".join(shown[:most]), *shown[most:])))
