@@ -28,23 +28,23 @@ from metisfl_controller.aggregation.registry import kernels_of, usual_kernels
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
 from metisfl_controller.conductor.active_time import ActiveTime
-from metisfl_controller.conductor.analyses import Analyses
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.code_check import CodeCheck
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
 from metisfl_controller.conductor.gauges import update_gauges
-from metisfl_controller.conductor.given_preparation import GivenPreparation
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.monitor import Monitor
 from metisfl_controller.conductor.privacy import PrivacyAccount
-from metisfl_controller.conductor.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.requested_round import RequestedRound
 from metisfl_controller.conductor.round_requests import RoundRequests
 from metisfl_controller.conductor.schemes import training_and_summation
 from metisfl_controller.conductor.serving import Serving
-from metisfl_controller.conductor.statistics import Statistics
 from metisfl_controller.conductor.summation.interface import Summation
+from metisfl_controller.conductor.tables.analyses import Analyses
+from metisfl_controller.conductor.tables.given_preparation import GivenPreparation
+from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
+from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.task_messages import task_message
 from metisfl_controller.conductor.update_writer import UpdateWriter
 from metisfl_controller.conductor.upload_validation import UploadValidator

@@ -9,7 +9,7 @@ from fastapi import APIRouter, HTTPException, Response
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.tables.questions import Question
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.conductor.statistics import Statistics
+from metisfl_controller.conductor.tables.statistics import Statistics
 
 _POLL_SECONDS = 1.0
 

@@ -14,7 +14,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import LearnerCalls
-from metisfl_controller.conductor.sums.streams import SumStream, SumStreams
+from metisfl_controller.conductor.tables.sums.streams import SumStream, SumStreams
 from metisfl_controller.security.gate import Gate
 from metisfl_controller.server.calls import Context, abort, first_message, holder
 

@@ -24,7 +24,7 @@ from metisfl.federation.terms import sharing_a_table
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
-from metisfl_controller.conductor.sums.attempt import MaskedAttempt
+from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner.adapters.statistics import StatisticsLearner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError

@@ -21,8 +21,8 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import Moments, Presence
 from metisfl.wire.sums import Summands
-from metisfl_controller.conductor.statistics import Statistics
-from metisfl_controller.conductor.sums.attempt import MaskedAttempt
+from metisfl_controller.conductor.tables.statistics import Statistics
+from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.aggregator.learner import Aggregator

@@ -22,9 +22,9 @@ from metisfl.text import plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.private_statistics import PrivateStatistics
-from metisfl_controller.conductor.splits import Splits
-from metisfl_controller.conductor.sums.rounds import NO_QUORUM, Quorum, SumRounds, UnknownQuestionError
+from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
+from metisfl_controller.conductor.tables.splits import Splits
+from metisfl_controller.conductor.tables.sums.rounds import NO_QUORUM, Quorum, SumRounds, UnknownQuestionError
 from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan

@@ -23,7 +23,7 @@ from metisfl.text import plural
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.sums.rounds import Quorum, SumRounds
+from metisfl_controller.conductor.tables.sums.rounds import Quorum, SumRounds
 from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan

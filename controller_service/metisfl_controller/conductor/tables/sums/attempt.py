@@ -15,7 +15,7 @@ from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.sums import Shape, Summands, signed_words
 from metisfl_controller.conductor.summation.masking_steps import share_contents, shares_message
-from metisfl_controller.conductor.sums.streams import SumStreams
+from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 
 

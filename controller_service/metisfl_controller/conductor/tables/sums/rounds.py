@@ -10,8 +10,8 @@ from time import monotonic
 
 from metisfl.logs import ContextLogger
 from metisfl.wire.sums import Shape, SumError, Summands
-from metisfl_controller.conductor.sums.attempt import ClearAttempt, MaskedAttempt
-from metisfl_controller.conductor.sums.streams import SumStreams
+from metisfl_controller.conductor.tables.sums.attempt import ClearAttempt, MaskedAttempt
+from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
