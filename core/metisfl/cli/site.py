@@ -96,8 +96,8 @@ def init(
     from metisfl.offers.settings import Site
     from metisfl.sites.policy import PolicySpec, read_policy
     from metisfl.spec import SpecError
-    from metisfl.spec.documents import yaml_text
     from metisfl.spec.problems import problems_of
+    from metisfl.spec.reading.documents import yaml_text
 
     if folder.settings_file.exists():
         raise OfferError(f"{folder.settings_file} exists; edit it, or choose another folder with --dir")

@@ -67,7 +67,7 @@ def submit(
     if watches and (dry_run or prints_dockerfile):
         raise click.UsageError("--watch cannot be combined with --dry-run or --dockerfile, which start nothing")
     from metisfl.cli.watch import follow
-    from metisfl.spec.documents import yaml_text
+    from metisfl.spec.reading.documents import yaml_text
     from metisfl.submission import SubmissionError
     from metisfl.submission.sending import Request, dockerfile, send
 

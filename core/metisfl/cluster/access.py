@@ -16,7 +16,7 @@ from kubernetes.config.config_exception import ConfigException
 from urllib3 import Timeout
 from urllib3.exceptions import HTTPError
 
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 
 _CHUNK_BYTES = 1 << 20
 _CONNECT_SECONDS, _READ_SECONDS = 10, 60

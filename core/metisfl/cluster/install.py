@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 from metisfl.spec.crd import crd
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 from metisfl.variables import OperatorVariable
 
 CHART_NAMESPACE = "metisfl-system"

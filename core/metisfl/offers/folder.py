@@ -28,8 +28,8 @@ from metisfl.offers.offer import SHORT_DIGEST, Offer, unseal
 from metisfl.offers.settings import Dataset, Site
 from metisfl.offers.studies import Decision, Progress, Received, State, Study
 from metisfl.sites import SITE_KEY
-from metisfl.spec.documents import yaml_text
 from metisfl.spec.fields import SpecModel
+from metisfl.spec.reading.documents import yaml_text
 
 _Stored = TypeVar("_Stored", bound=SpecModel)
 

@@ -25,7 +25,7 @@ from metisfl.offers.studies import State
 from metisfl.sites.bundle import write_bundle
 from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, JoinOutcome, read_outcome
 from metisfl.sites.record import records_folder
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 from metisfl.variables import LearnerVariable
 
 LOG = "learner.log"

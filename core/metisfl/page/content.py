@@ -6,7 +6,7 @@ from metisfl.api.changes import SettingsDocument, TargetDocument
 from metisfl.display.formatting import goal, shape
 from metisfl.host.urls import redacted
 from metisfl.spec import Federation
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 
 
 def settings_document(federation: Federation) -> SettingsDocument:

@@ -16,10 +16,10 @@ from pydantic.alias_generators import to_camel
 
 from metisfl.formats import NewerFormatError, migrate_bundle
 from metisfl.host.files import write_private
-from metisfl.spec.documents import plain, read_documents
 from metisfl.spec.fields import Entrypoint, GroupName, ObjectName
 from metisfl.spec.problems import SpecError, problems_of
-from metisfl.spec.yaml_types import Dumper
+from metisfl.spec.reading.documents import plain, read_documents
+from metisfl.spec.reading.yaml_types import Dumper
 
 KIND = "SiteBundle"
 

@@ -14,7 +14,6 @@ from pydantic import AfterValidator, Field, ValidationError
 
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import AnalysisType
-from metisfl.spec.documents import misread_keys, plain, read_documents
 from metisfl.spec.fields import (
     Entrypoint,
     MetricName,
@@ -27,6 +26,7 @@ from metisfl.spec.fields import (
 )
 from metisfl.spec.privacy import MAX_LEARNERS, MetricsMode
 from metisfl.spec.problems import SpecError, path_text, problems_of
+from metisfl.spec.reading.documents import misread_keys, plain, read_documents
 from metisfl.spec.table import Text, comparable
 
 KIND = "SitePolicy"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from metisfl.spec.constraints import CLUSTER_CONSTRAINTS, CONSTRAINTS
-from metisfl.spec.documents import yaml_text
 from metisfl.spec.examples import explained
 from metisfl.spec.federation import API_GROUP, API_VERSION, KIND, PLURAL, Federation, FederationSpec
 from metisfl.spec.field_table import FIXED
+from metisfl.spec.reading.documents import yaml_text
 from metisfl.spec.status import FederationStatus
 from metisfl.spec.structural import Schema, structural_schema
 

@@ -12,11 +12,11 @@ from pydantic import ValidationError
 
 from metisfl.entrypoints import suggest_entrypoint
 from metisfl.spec.constraints import cluster_problems
-from metisfl.spec.documents import misread_keys, parse_documents, plain, read_yaml
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
 from metisfl.spec.problems import SpecError, closest, problems_of, shown
-from metisfl.spec.yaml_types import KubectlLoader, Loader
+from metisfl.spec.reading.documents import misread_keys, parse_documents, plain, read_yaml
+from metisfl.spec.reading.yaml_types import KubectlLoader, Loader
 
 __all__ = ["FederationFile", "SpecError", "load_federation", "load_source", "parse_federation"]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from metisfl.spec.documents import parse_documents
 from metisfl.spec.paths import type_at
 from metisfl.spec.problems import SpecError
+from metisfl.spec.reading.documents import parse_documents
 
 
 def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:

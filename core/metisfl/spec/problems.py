@@ -16,8 +16,8 @@ from metisfl.host.urls import redacted
 from metisfl.spec import fields, pods
 from metisfl.spec.constraint import BrokenConstraintsError
 from metisfl.spec.paths import keys_of, model_at
-from metisfl.spec.scalars import kubectl_value
-from metisfl.spec.typed import typed_at
+from metisfl.spec.reading.scalars import kubectl_value
+from metisfl.spec.reading.typed import typed_at
 
 _MAX_SHOWN = 80
 

@@ -33,7 +33,7 @@ from metisfl.local.results.report import write_report
 from metisfl.local.run import conclude
 from metisfl.local.session import Findings
 from metisfl.spec import SpecError, parse_federation
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 from metisfl.submission import SubmissionError
 
 

@@ -13,8 +13,8 @@ from pathlib import Path, PurePosixPath
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
 from metisfl.spec import Federation, FederationFile, SpecError
-from metisfl.spec.documents import parse_documents
 from metisfl.spec.pods import PodOptions
+from metisfl.spec.reading.documents import parse_documents
 from metisfl.submission import SubmissionError
 from metisfl.submission.files import Reason, Selection, select
 

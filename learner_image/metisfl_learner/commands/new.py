@@ -38,7 +38,7 @@ def new(folder: Path, framework: str) -> None:
       metisfl new my-federation
       metisfl new my-federation --framework sklearn
     """
-    from metisfl.spec.documents import yaml_text
+    from metisfl.spec.reading.documents import yaml_text
 
     name = federation_name(folder)
     field = yaml_text({"name": name}).strip()

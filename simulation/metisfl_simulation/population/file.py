@@ -9,9 +9,9 @@ from typing import Annotated, Any, Self
 from pydantic import Field, ValidationError, model_validator
 
 from metisfl.spec import SpecError
-from metisfl.spec.documents import plain, read_documents
 from metisfl.spec.fields import GroupName, SpecModel
 from metisfl.spec.problems import problems_of
+from metisfl.spec.reading.documents import plain, read_documents
 from metisfl_simulation.errors import InputError
 
 MAX_CLIENTS = 10_000_000

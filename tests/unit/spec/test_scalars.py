@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import yaml
 
-from metisfl.spec.documents import yaml_text
-from metisfl.spec.scalars import kubectl_value
-from metisfl.spec.yaml_types import KubectlLoader, Loader
+from metisfl.spec.reading.documents import yaml_text
+from metisfl.spec.reading.scalars import kubectl_value
+from metisfl.spec.reading.yaml_types import KubectlLoader, Loader
 
 READ_BY_KUBECTL: dict[str, Any] = {
     **dict.fromkeys(["y", "Y", "yes", "on", "On", "true", "True"], True),

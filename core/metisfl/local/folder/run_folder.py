@@ -27,7 +27,7 @@ from metisfl.local.folder.ending import Ending
 from metisfl.local.folder.marker import MARKER, RunIdentity
 from metisfl.local.folder.partitions import StoredPartitions
 from metisfl.spec import Federation
-from metisfl.spec.documents import yaml_text
+from metisfl.spec.reading.documents import yaml_text
 from metisfl.tls.pem import PemError
 
 _FEDERATION, _FEDERATION_AS_RUN = "federation.yaml", "federation-as-run.yaml"

@@ -12,9 +12,9 @@ import yaml
 
 from metisfl.host.files import TextError, read_text
 from metisfl.spec.problems import SpecError, path_text, shown
-from metisfl.spec.typed import TypedMapping
-from metisfl.spec.yaml_limits import MAX_DEPTH, MAX_FILE_BYTES, TOO_DEEP, check_limits, line_of
-from metisfl.spec.yaml_types import STANDARD_TAG, Dumper, Loader
+from metisfl.spec.reading.typed import TypedMapping
+from metisfl.spec.reading.yaml_limits import MAX_DEPTH, MAX_FILE_BYTES, TOO_DEEP, check_limits, line_of
+from metisfl.spec.reading.yaml_types import STANDARD_TAG, Dumper, Loader
 
 # Special spaces where YAML requires an ordinary one: before the text of a line, or after a colon or dash.
 _SPECIAL_SPACE = re.compile(r"(^|[:-]) *[\u00a0\u2000-\u200b\u202f\u3000]", re.MULTILINE)

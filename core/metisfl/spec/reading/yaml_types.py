@@ -7,8 +7,8 @@ from typing import Any
 
 import yaml
 
-from metisfl.spec.scalars import kubectl_value
-from metisfl.spec.typed import TypedList, TypedMapping
+from metisfl.spec.reading.scalars import kubectl_value
+from metisfl.spec.reading.typed import TypedList, TypedMapping
 
 STANDARD_TAG = "tag:yaml.org,2002:"
 _TAGS = {str: "str", bool: "bool", int: "int", float: "float", type(None): "null"}

@@ -1,0 +1,1 @@
+"""Reads and writes YAML, with the types and limits of the Kubernetes tools."""
