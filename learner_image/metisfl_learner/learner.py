@@ -154,16 +154,18 @@ class LearnerContext:
         """
         self.person_ids.declare(train, test)
 
-    def warn(self, reason: str, message: str, *, private: str = "") -> None:
+    def warn(self, reason: str, message: str, *, private: str = "", harmless: bool = False) -> None:
         """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.
 
-        `reason`: a fixed name in CamelCase, such as "RowsDropped". It is always sent. Raises ValueError for other text.
+        `reason`: a fixed name in CamelCase, such as "RowsDropped". Raises ValueError for other text.
         `message`: what happened and what to do. External sites send it only with `--share-errors`.
         `private`: more text for the learner's log, which is never sent. Values from data or updates belong here.
+        `harmless`: the values of rows decide neither whether the warning occurs nor its message. With private
+        statistics or metrics, other warnings stay in the learner's log.
         """
         # File names can contain surrogates, which neither protobuf nor a log in UTF-8 accepts.
         message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
-        if self.warnings.add(reason, message):
+        if self.warnings.add(reason, message, harmless=harmless):
             self.logger.warning("%s", f"{message} ({private})" if private else message)
 
     def integer(self, name: str, default: int) -> int:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Protocol
 
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl_learner.harmless_warnings import HARMLESS
 
 
 class Warn(Protocol):
@@ -31,20 +31,6 @@ class PendingWarning:
 _MAX_WITH_MEMBERS = MAX_WARNINGS_PER_LEARNER - 8
 """A group's warnings leave room for those of its aggregator."""
 
-ABOUT_VALUES = frozenset(
-    {
-        "ClassesBalancedLocally",
-        "ColumnConstant",
-        "RowsDropped",
-        "ScalerDoesNotFit",
-        "ValuesBeyondBounds",
-        "ValuesMissing",
-        "ValuesTakenAsMissing",
-    }
-)
-"""Reasons that say something about a site's values without noise. With private statistics or metrics, they stay in the
-site's log."""
-
 _TOO_MANY = PendingWarning("TooManyWarnings", "there are further warnings; see the logs at this site", 0)
 
 
@@ -55,17 +41,33 @@ class PendingWarnings:
     pickle its LearnerContext.
     """
 
-    def __init__(self, withheld: Collection[str] = ()) -> None:
-        self.withheld = withheld
-        """The reasons that are not sent."""
+    def __init__(self, *, private_study: bool = False) -> None:
+        self._private_study = private_study
         self.round = 0
         """The round of the learner's latest training task."""
         self._latest: dict[tuple[str, str], PendingWarning] = {}
+        self._withheld: dict[str, str] = {}
+        """Messages by reason. They are kept apart, so that they cannot cause TooManyWarnings either."""
 
-    def add(self, reason: str, message: str, *, member: str = "", rounds: int = 0, withdrawn: bool = False) -> bool:
-        """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase."""
+    def add(
+        self,
+        reason: str,
+        message: str,
+        *,
+        harmless: bool = False,
+        member: str = "",
+        rounds: int = 0,
+        withdrawn: bool = False,
+    ) -> bool:
+        """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase.
+
+        A private study sends the warning only if it is `harmless`, or if its reason is in HARMLESS.
+        """
         if not re.fullmatch(WARNING_REASON, reason):
             raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
+        if self._private_study and not harmless and reason not in HARMLESS:
+            is_new, self._withheld[reason] = self._withheld.get(reason) != message, message
+            return is_new
         before = self._latest.get((reason, member))
         if before is None and not self._make_room(_MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1):
             self._latest[_TOO_MANY.reason, ""] = _TOO_MANY
@@ -82,9 +84,10 @@ class PendingWarnings:
 
     @property
     def latest(self) -> list[PendingWarning]:
+        """The warnings to send."""
         return list(self._latest.copy().values())
 
     @property
     def messages(self) -> dict[str, str]:
-        """The latest message for each reason."""
-        return {warning.reason: warning.message for warning in self.latest}
+        """The latest message for each reason, including those that are not sent."""
+        return self._withheld | {warning.reason: warning.message for warning in self.latest}

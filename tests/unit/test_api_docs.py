@@ -14,6 +14,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.status import ConditionType
 from metisfl.wire.limits import WARNING_REASON
+from metisfl_learner.harmless_warnings import HARMLESS
 from metisfl_operator.reconcile.reasons import Reason
 
 ROOT = Path(__file__).parents[2]
@@ -60,9 +61,12 @@ def test_the_controller_gives_no_reason_as_a_plain_string() -> None:
 
 
 def reasons_of_warnings(source):
-    """Members of WarningReason, and CamelCase strings that are passed to something with "warn" in its name."""
+    """Members of WarningReason, and CamelCase strings that are passed to something with "warn" in its name, or that
+    are keys of a mapping named "warnings"."""
     found = {WarningReason[name].value for name in re.findall(r"WarningReason\.([A-Z0-9_]+)", source)}
     for call in ast.walk(ast.parse(source)) if "warn" in source.lower() else ():
+        if isinstance(call, ast.Dict):
+            found.update(re.findall(r"'warnings': \{[^}]*?'(\w+)':", ast.unparse(call)))
         if isinstance(call, ast.Call):
             arguments = [each.value for each in call.keywords if each.arg == "warnings"]
             if "warn" in ast.unparse(call.func).lower():
@@ -77,3 +81,26 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
     sources = [path.read_text() for package in packages for path in (ROOT / package).rglob("*.py")]
     used = set().union(*map(reasons_of_warnings, sources))
     assert used == set(WarningReason), "each reason needs a row in metisfl/api/warnings.py, and each row a use"
+
+
+ABOUT_VALUES = {
+    "ClassesBalancedLocally",
+    "ColumnConstant",
+    "ExamplesOneAtATime",
+    "LocalBaselineFailed",
+    "LossInMicroBatches",
+    "RowsDropped",
+    "ScalerDoesNotFit",
+    "SiteDifferencesIgnored",
+    "UnlabelledTestSplit",
+    "ValuesBeyondBounds",
+    "ValuesMissing",
+    "ValuesTakenAsMissing",
+}
+NEVER_WITHHELD = {"AdapterNotChecked", "ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
+"""An export has no federation, and only warnings that are sent count as too many."""
+
+
+def test_each_warning_of_a_learner_is_either_harmless_or_about_values() -> None:
+    used = set().union(*(reasons_of_warnings(path.read_text()) for path in (ROOT / "learner_image").rglob("*.py")))
+    assert sorted(used) == sorted([*HARMLESS, *ABOUT_VALUES, *NEVER_WITHHELD]), "see metisfl_learner/harmless_warnings"

@@ -157,6 +157,8 @@ class WarningReason(StrEnum):
     """Updates are protected, but the histograms behind auc have neither masks nor noise."""
     GROUP_OUTDATED = "GroupOutdated"
     """The federation has changed, and the group of an external aggregator still uses the earlier parameters."""
+    GROUP_NOT_MASKED = "GroupNotMasked"
+    """The group of an external aggregator uses no masks, because it is too small or its own sums are not masked."""
     GROUP_SETTINGS_UNKNOWN = "GroupSettingsUnknown"
     """The controller is of an older release and sends no settings for groups, so the group does not apply them."""
 

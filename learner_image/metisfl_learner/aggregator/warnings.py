@@ -12,12 +12,15 @@ WHOLE_GROUP = "group"
 
 
 def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnings) -> None:
-    """Add new and changed entries of the group's list to the aggregator's warnings, and withdraw removed ones."""
+    """Add new and changed entries of the group's list to the aggregator's warnings, and withdraw removed ones.
+
+    The members of a group have the same terms, so in a private study they have only sent harmless warnings.
+    """
     forwarded = {(each.reason, each.member): each for each in pending.latest if each.member and not each.withdrawn}
     for warning in of_group:
         member = warning.learner or WHOLE_GROUP
         before = forwarded.pop((warning.reason, member), None)
         if before is None or (before.message, before.rounds) != (warning.message, warning.rounds):
-            pending.add(warning.reason, warning.message, member=member, rounds=warning.rounds)
+            pending.add(warning.reason, warning.message, harmless=True, member=member, rounds=warning.rounds)
     for reason, member in forwarded:
-        pending.add(reason, "", member=member, withdrawn=True)
+        pending.add(reason, "", harmless=True, member=member, withdrawn=True)

@@ -36,7 +36,7 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.members import documented
-from metisfl_learner.pending_warnings import ABOUT_VALUES, PendingWarnings
+from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.persons import PersonIds
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess
@@ -148,7 +148,7 @@ def context_of(
         federation_uid=terms.federation_uid,
         private_training=terms.differential_privacy is not None,
         private_metrics=terms.private_metrics,
-        warnings=PendingWarnings(ABOUT_VALUES if is_private else ()),
+        warnings=PendingWarnings(private_study=is_private),
         fixed_seeds=fixed_seeds,
         all_trainable=terms.all_trainable,
         wrapped_name=terms.wrapped_name,

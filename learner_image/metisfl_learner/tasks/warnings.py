@@ -22,7 +22,7 @@ class WarningSender:
 
     def attach(self, message: _Message) -> _Message:
         """The message with the warnings that have changed since the last call."""
-        latest = [each for each in self._warnings.latest if each.reason not in self._warnings.withheld]
+        latest = self._warnings.latest
         if latest == self._sent:
             return message
         # A copy, because the original may be kept and sent again.

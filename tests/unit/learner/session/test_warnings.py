@@ -33,3 +33,30 @@ def test_a_large_group_leaves_room_for_the_aggregators_own_warnings():
         pending.add(f"Own{number}", "text")
     assert {"TaskFailed", "Own0", "TooManyWarnings"} <= pending.messages.keys()
     assert len(pending.latest) <= MAX_WARNINGS_PER_LEARNER
+
+
+def sent_reasons(pending):
+    return [each.reason for each in WarningSender(pending, share_text=True).attach(pb.LearnerMessage()).warnings]
+
+
+def test_a_private_study_only_sends_warnings_that_are_declared_harmless():
+    pending = PendingWarnings(private_study=True)
+    for reason in ("RowsDropped", "SiteDifferencesIgnored", "OddRow", "GpuNotUsed"):
+        assert [pending.add(reason, "text") for _ in range(2)] == [True, False]
+    pending.add("OldDriver", "text", harmless=True)
+    assert sent_reasons(pending) == ["GpuNotUsed", "OldDriver"]
+    assert "OddRow" in pending.messages
+
+
+def test_the_number_of_withheld_warnings_does_not_show():
+    pending = PendingWarnings(private_study=True)
+    for number in range(2 * MAX_WARNINGS_PER_LEARNER):
+        pending.add(f"Row{number}", "text")
+    pending.add("GpuNotUsed", "text")
+    assert sent_reasons(pending) == ["GpuNotUsed"]
+
+
+def test_the_aggregator_of_a_private_study_passes_on_what_its_group_reports():
+    pending = PendingWarnings(private_study=True)
+    forward_warnings([WarningDocument(reason="LearnerLost", learner="a-0", message="")], pending)
+    assert sent_reasons(pending) == ["LearnerLost"]

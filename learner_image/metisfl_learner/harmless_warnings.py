@@ -1,0 +1,60 @@
+"""The built-in warnings that a learner sends in a private study, which has private statistics or private metrics.
+
+That a warning occurs is an answer without noise. So a reason belongs here only if the values of rows do not decide it.
+Every other warning stays in the site's log, including one that is added later.
+"""
+
+_FROM_CODE_OR_SETTINGS = {
+    "AccuracyLeftOut",
+    "AmbiguousClassAxis",
+    "BaselineWithheld",
+    "BatchNormFrozen",
+    "BatchNormInMicroBatches",
+    "BatchNormNotFrozen",
+    "BuffersTrainable",
+    "EvaluatedInTrainingMode",
+    "EvaluationStateLost",
+    "EvaluatorRows",
+    "Float16Optimizer",
+    "GlobalModelIgnored",
+    "GroupNotMasked",
+    "GroupOutdated",
+    "GroupSettingsUnknown",
+    "LightningHooksIgnored",
+    "LossIsSum",
+    "MemberIgnored",
+    "MetricsRenamed",
+    "MonitorUnavailable",
+    "NoMetricsLogged",
+    "OptimizerChanged",
+    "OverlapDeclined",
+    "ScheduleRestarts",
+    "ScoresNotMasked",
+    "ScriptSettingsIgnored",
+    "StatisticsInParameters",
+    "StepsAveraged",
+    "StepsNotObserved",
+    "TermNotApplied",
+}
+_FROM_MACHINE_OR_FILES = {
+    "GpuNotUsed",
+    "LearnerStateAhead",
+    "LearnerStateLost",
+    "LearnerStateNotSaved",
+    "ScriptHangs",
+    "ScriptRestarted",
+    "SheetIgnored",
+    "SplitChanged",  # tells that the table has changed, without which the reported ε would be too low
+    "TableNotCounted",
+}
+_FROM_WHAT_IS_SENT_ANYWAY = {
+    # These follow from the numbers of examples and from the budget.
+    "MetricsWithheld",
+    "NoiseRaised",
+    "SplitOneSided",
+    # These follow from an update, which already has its noise.
+    "NoStepTaken",
+    "ValuesClipped",
+}
+
+HARMLESS = frozenset(_FROM_CODE_OR_SETTINGS | _FROM_MACHINE_OR_FILES | _FROM_WHAT_IS_SENT_ANYWAY)
