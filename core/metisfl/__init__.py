@@ -6,7 +6,7 @@ and `metisfl.read_model` reads a trained model.
 
 from __future__ import annotations
 
-from metisfl_start import MIXED, NEEDS_UNIX, on_windows, original_is_installed
+from metisfl_start.original import MIXED, original_is_installed
 
 # Do not import typing here. A learner process imports this package first, when the standard library may not come first
 # in its search path yet (see `search_path`).
@@ -27,8 +27,11 @@ if original_is_installed():
 
 
 def __getattr__(name: str) -> Any:
-    if name in ("run", "simulate") and on_windows():
-        raise ImportError(f"metisfl.{name} {NEEDS_UNIX}")
+    if name in ("run", "simulate"):
+        from metisfl.host.windows import NEEDS_UNIX, on_windows
+
+        if on_windows():
+            raise ImportError(f"metisfl.{name} {NEEDS_UNIX}")
     # Imported on first use, because every process of the product imports this package.
     if name in ("RunError", "RunResult", "run"):
         from metisfl.local import python_api

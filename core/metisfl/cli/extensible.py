@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from metisfl.host.extras import how_to_install
-from metisfl_start import NEEDS_UNIX, UNIX_MODULES, on_windows
+from metisfl.host.windows import NEEDS_UNIX, UNIX_MODULES, on_windows
 
 
 class ExtensibleGroup(click.Group):

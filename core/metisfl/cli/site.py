@@ -51,7 +51,7 @@ def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
     @wraps(command)
     def with_folder(root: Path, **options: Any) -> None:
         from metisfl.cli.extras import require
-        from metisfl_start import NEEDS_UNIX, on_windows
+        from metisfl.host.windows import NEEDS_UNIX, on_windows
 
         if on_windows():
             raise click.ClickException(f"`metisfl site` {NEEDS_UNIX}")

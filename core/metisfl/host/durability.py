@@ -9,7 +9,7 @@ import errno
 import os
 from pathlib import Path
 
-from metisfl_start import on_windows
+from metisfl.host.windows import on_windows
 
 
 def sync(path: Path) -> None:

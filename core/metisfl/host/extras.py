@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
-from metisfl_start import NEEDS_UNIX, on_windows
+from metisfl.host.windows import NEEDS_UNIX, on_windows
 
 LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 """Modules that a controller and learners on this machine need."""
