@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from metisfl.cli.extras import require
+from metisfl.cli.options import json_option, no_progress_option, output_option, overrides_option
 from metisfl.cli.run import DiskFailed
 from metisfl.host.extras import LOCAL
 
@@ -31,31 +32,15 @@ from metisfl.host.extras import LOCAL
     "--ray", metavar="ADDRESS", help="Train on a Ray cluster: HOST:PORT of its head, or `auto` on one of its nodes."
 )
 @click.option("--no-training", is_flag=True, help="Only simulate selection, time and traffic. There are no metrics.")
-@click.option(
-    "overrides",
-    "--set",
-    metavar="PATH=VALUE",
-    multiple=True,
-    help="Override a field of spec, such as termination.maxRounds=3. Can be repeated.",
-)
-@click.option(
-    "--output",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    help="Folder for the model, history, logs and report.  [default: metisfl-runs/NAME-TIME]",
-)
+@overrides_option
+@output_option
 @click.option(
     "--resume",
     is_flag=True,
     help="Continue the simulation in --output that was interrupted or failed, or a complete one with more rounds.",
 )
-@click.option(
-    "as_json",
-    "--json",
-    is_flag=True,
-    help="Print the result as one JSON object on the last line, and progress to stderr.",
-)
-@click.option("--no-progress", is_flag=True, help="Show only warnings and the result.")
+@json_option
+@no_progress_option
 @click.pass_context
 def simulate(
     context: click.Context,

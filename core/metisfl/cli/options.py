@@ -1,9 +1,10 @@
-"""Options and error handling that the commands for clusters share."""
+"""Options and error handling that commands share."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
@@ -12,6 +13,27 @@ if TYPE_CHECKING:
     from metisfl.cluster.access import Cluster
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+overrides_option = click.option(
+    "overrides",
+    "--set",
+    metavar="PATH=VALUE",
+    multiple=True,
+    help="Override a field of spec, such as termination.maxRounds=3. Can be repeated.",
+)
+output_option = click.option(
+    "--output",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Folder for the model, history, logs and report.  [default: metisfl-runs/NAME-TIME]",
+)
+json_option = click.option(
+    "as_json",
+    "--json",
+    is_flag=True,
+    help="Print the result as one JSON object on the last line, and progress to stderr.",
+)
+no_progress_option = click.option("--no-progress", is_flag=True, help="Show only warnings and the result.")
 
 
 def cluster_options(command: F) -> F:

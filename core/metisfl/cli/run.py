@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl.cli.key import key_option
+from metisfl.cli.options import json_option, no_progress_option, output_option, overrides_option
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -23,19 +24,8 @@ if TYPE_CHECKING:
 
 @click.command(short_help="Run a federation on this machine.")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option(
-    "overrides",
-    "--set",
-    metavar="PATH=VALUE",
-    multiple=True,
-    help="Override a field of spec, such as termination.maxRounds=3. Can be repeated.",
-)
-@click.option(
-    "--output",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    help="Folder for the model, history, logs and report.  [default: metisfl-runs/NAME-TIME]",
-)
+@overrides_option
+@output_option
 @click.option(
     "--resume",
     is_flag=True,
@@ -58,14 +48,9 @@ if TYPE_CHECKING:
     "--endpoint", metavar="HOST:PORT", help="The address that sites connect to, for their bundles.  [default: --listen]"
 )
 @key_option("The model key, if the federation encrypts its models.  [default: a new one, kept as DIR-model.key]")
-@click.option(
-    "as_json",
-    "--json",
-    is_flag=True,
-    help="Print the result as one JSON object on the last line, and progress to stderr.",
-)
+@json_option
 @click.option("opens", "--open", is_flag=True, help="Open the web page of the run in a browser.")
-@click.option("--no-progress", is_flag=True, help="Show only warnings and the result.")
+@no_progress_option
 @click.option(
     "--startup-timeout",
     metavar="SECONDS",

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from metisfl.cli.options import cluster_options, connected_cluster
+from metisfl.cli.options import cluster_options, connected_cluster, overrides_option
 
 if TYPE_CHECKING:
     from metisfl.submission.objects import Submission
@@ -16,13 +16,7 @@ if TYPE_CHECKING:
 @click.command(short_help="Run the project in a folder in a cluster.")
 @click.argument("path", metavar="[DIR]", type=click.Path(path_type=Path, exists=True), default=Path())
 @cluster_options
-@click.option(
-    "overrides",
-    "--set",
-    metavar="PATH=VALUE",
-    multiple=True,
-    help="Override a field of spec, such as termination.maxRounds=3. Can be repeated.",
-)
+@overrides_option
 @click.option(
     "--include",
     metavar="PATTERN",
