@@ -9,11 +9,11 @@ def plural(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
-def shortened(items: Iterable[str], most: int) -> list[str]:
-    """The first `most` items, followed by "and N more" if there are others."""
+def shortened(items: Iterable[str], most: int, ending: str = "") -> list[str]:
+    """The first `most` items. If there are others, the last item is "and N more", followed by `ending`."""
     shown = list(items)
     if len(shown) > most:
-        shown[most:] = [f"and {len(shown) - most} more"]
+        shown[most:] = [f"and {len(shown) - most} more{ending}"]
     return shown
 
 

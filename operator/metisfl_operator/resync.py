@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from metisfl import text
 from metisfl.spec import KIND
 from metisfl.spec.status import Condition, ConditionStatus, ConditionType
 from metisfl_operator.kube import KubeError
@@ -107,7 +108,7 @@ class Resync:
             self._behind_since = None
         elif self._behind_since is None:
             self._behind_since = self.monotonic()
-            log.warning("the watch is behind the API server for %s", ", ".join("/".join(key) for key in behind[:5]))
+            log.warning("the watch is behind the API server for %s", text.listed(map("/".join, behind), 5))
 
     def lag_seconds(self) -> float:
         """How long the watch has been behind; 0 if it is up to date."""

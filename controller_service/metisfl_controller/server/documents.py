@@ -30,6 +30,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.metrics import calibration, roc
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
+from metisfl.text import listed
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
@@ -117,7 +118,7 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     """State, reason and message."""
     machine, outcome, output = conductor.machine, conductor.committed.outcome, conductor.delivery.document
     if conductor.delivering and (sites := conductor.handover.awaited):
-        told = f"the published model is being sent to {_some(sites)}"
+        told = f"the published model is being sent to {listed(sites, _MAX_NAMES)}"
         return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, told
     if outcome is not None and conductor.delivering and output is not None:
         return (
@@ -172,11 +173,7 @@ def _away(conductor: Conductor) -> str:
         for learner in conductor.registry.learners.values()
         if learner.group in external and learner.departure in _DECISIONS
     )
-    return f"; {_some(away)}; selection.minLearners and the quorum set how many are needed" if away else ""
-
-
-def _some(items: list[str]) -> str:
-    return ", ".join(items[:_MAX_NAMES]) + (f" and {len(items) - _MAX_NAMES} more" if items[_MAX_NAMES:] else "")
+    return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed" if away else ""
 
 
 def _not_joined(conductor: Conductor) -> list[str]:

@@ -10,6 +10,7 @@ from typing import Any, BinaryIO, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.text import shortened
 from metisfl.wire.encrypted import require_clear
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Buffer, Layout, TensorSpec, is_float
@@ -80,8 +81,7 @@ def read_travelling(file: BinaryIO, layout: Layout, unsent: UnsentTensors, alloc
 
 
 def _listed(problems: Sequence[str]) -> str:
-    more = len(problems) - MAX_PROBLEMS
-    return "; ".join([*problems[:MAX_PROBLEMS], *([f"and {more} more"] if more > 0 else [])])
+    return "; ".join(shortened(problems, MAX_PROBLEMS))
 
 
 def _differences(arrays: Mapping[str, NDArray[Any]], expected: Mapping[str, TensorSpec]) -> list[str]:

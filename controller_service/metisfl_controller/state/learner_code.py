@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from metisfl.code_digest import SHOWN_DIGITS
+from metisfl.text import listed
 
 _MAX_NAMES = 5
 
@@ -57,12 +58,9 @@ class CodeRecord:
         if len(self._users) < 2:
             return ""
         groups = sorted(self._users.items(), key=lambda item: (len(item[1]), min(item[1])))
-        return "; ".join(f"{sha256[:SHOWN_DIGITS]} at {_names(learners)}" for sha256, learners in groups)
-
-
-def _names(learners: set[str]) -> str:
-    more = f" and {len(learners) - _MAX_NAMES} more" if len(learners) > _MAX_NAMES else ""
-    return ", ".join(sorted(learners)[:_MAX_NAMES]) + more
+        return "; ".join(
+            f"{sha256[:SHOWN_DIGITS]} at {listed(sorted(learners), _MAX_NAMES)}" for sha256, learners in groups
+        )
 
 
 def read_learner_code(database: sqlite3.Connection) -> list[LearnerCode]:

@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 
 from metisfl.host.durability import make_directory, sync
 from metisfl.host.platforms import sync_data
+from metisfl.text import shortened
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.tensor_files import Location, content, pieces, read_header
 from metisfl_controller.aggregation.mapped import WRITTEN_BACK_BYTES, is_mapped, mapped_file, release
@@ -161,7 +162,7 @@ def _read(file: BufferedReader, layout: Layout, allocate: Allocate) -> Buffer:
         elif (found.tensor.dtype, found.tensor.shape) != (tensor.dtype, tensor.shape):
             problems.append(f"tensor '{tensor.name}' is {found.tensor}, expected {tensor}")
     if problems:
-        raise ValueError("; ".join(problems[:5]))
+        raise ValueError("; ".join(shortened(problems, 5)))
     model = allocate(layout.nbytes)
     for name, view in layout.views(model).items():
         fill(file, locations[name], view)

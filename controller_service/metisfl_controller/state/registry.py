@@ -11,6 +11,7 @@ from typing import NoReturn
 from metisfl.api.documents import LearnerState
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import FederationSpec
+from metisfl.text import listed, shortened
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
@@ -260,10 +261,7 @@ class Registry:
         for name, why in sorted(failures.items()):
             if why and name.rpartition("-")[0] not in ignored and _last_line(why) not in known:
                 found.setdefault(_last_line(why), []).append(name)
-        told = [
-            f"{names[0]}{f' and {len(names) - 1} more' if names[1:] else ''}: {why}" for why, names in found.items()
-        ]
-        return "; ".join(told[:MAX_CAUSES])
+        return "; ".join(shortened((f"{listed(names, 1)}: {why}" for why, names in found.items()), MAX_CAUSES))
 
     def expired(self, now: float) -> list[Learner]:
         """Learners whose lease has ended without a message."""

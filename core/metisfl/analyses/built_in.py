@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl import text
 from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Rows, is_small
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.spec.table import ColumnSpec
@@ -125,7 +126,7 @@ def listed(names: list[str], conjunction: str = "and") -> str:
     """For messages. A long list is cut short."""
     quoted = [f"'{name}'" for name in names]
     if len(quoted) > 8:
-        quoted[7:] = [f"{len(quoted) - 7} more"]
+        return text.listed(quoted, 7)
     return f" {conjunction} ".join(filter(None, (", ".join(quoted[:-1]), quoted[-1])))
 
 

@@ -162,6 +162,7 @@ def serve(folder: SiteFolder) -> None:
 @_in_folder
 def list_studies(folder: SiteFolder) -> None:
     """Fetch new offers, and list all studies."""
+    from metisfl.display.columns import in_columns
     from metisfl.host.urls import redacted
     from metisfl.offers import OfferError
 
@@ -175,9 +176,7 @@ def list_studies(folder: SiteFolder) -> None:
             continue
         message = study.result.message if study.result else ""
         rows.append((name, study.state(datetime.now(UTC)), study.offer.terms.dataset, message))
-    widths = [max(len(row[column]) for row in rows) for column in range(3)]
-    lines = ("  ".join([*map(str.ljust, row, widths), row[3]]).rstrip() for row in rows)
-    _print(lines if rows[1:] else [f"no study has been offered in {redacted(inbox)}"])
+    _print(in_columns(rows) if rows[1:] else [f"no study has been offered in {redacted(inbox)}"])
     _warn_unless_served(folder)
 
 

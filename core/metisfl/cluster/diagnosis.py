@@ -10,6 +10,7 @@ from typing import Any
 from metisfl.api import FederationDocument, LearnerDocument
 from metisfl.cluster.formatting import condition, details, holds, since
 from metisfl.exits import POLICY_REFUSAL
+from metisfl.text import shortened
 
 Json = Mapping[str, Any]
 
@@ -191,10 +192,9 @@ def _reason_of(containers: Iterable[Json]) -> str:
 def _learners(document: FederationDocument) -> list[str]:
     """Learners with problems first."""
     ordered = sorted(document.learners, key=lambda learner: (learner.connected and not learner.message, learner.id))
-    lines = [f"  {_learner(learner)}" for learner in ordered[:_SHOWN_LEARNERS]]
-    rest = len(ordered) - len(lines)
+    lines = [f"  {line}" for line in shortened(map(_learner, ordered), _SHOWN_LEARNERS)]
     absent = [f"  not yet joined: {', '.join(document.not_joined)}"] if document.not_joined else []
-    return [*lines, *([f"  and {rest} more"] if rest else []), *absent]
+    return [*lines, *absent]
 
 
 def _learner(learner: LearnerDocument) -> str:

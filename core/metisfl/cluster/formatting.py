@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from metisfl.display.columns import in_columns
 from metisfl.display.formatting import duration
 from metisfl.federation.groups import group_name
 
@@ -66,12 +67,6 @@ def table(federations: Iterable[Json], now: datetime, namespaces: bool) -> list[
             name, namespace = found["metadata"]["name"], found["metadata"]["namespace"]
             notes.append(f"{name} has warnings: metisfl status {name} -n {namespace}")
     return [*in_columns(rows), *notes]
-
-
-def in_columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    """One line for each row, with columns as wide as their widest cell."""
-    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
 
 
 def details(federation: Json) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from metisfl.api import EvaluationDocument, FederationDocument
-from metisfl.cluster.formatting import in_columns
+from metisfl.display.columns import in_columns
 from metisfl.display.formatting import number, state_name
 
 NOTHING = (

@@ -6,8 +6,6 @@ import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
 
-from rich.cells import cell_len
-
 from metisfl.api.analyses import (
     AnalysisResult,
     Cell,
@@ -18,6 +16,7 @@ from metisfl.api.analyses import (
     Term,
     TreesResult,
 )
+from metisfl.display.columns import in_columns
 from metisfl.display.formatting import number, printable
 from metisfl.text import plural
 
@@ -170,10 +169,7 @@ def _p(p: float | None) -> str:
     return "<0.001" if p < 0.001 else f"{p:.{3 if p < 0.1 else 2}f}"
 
 
-def _table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def _table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     """Nothing without rows. The first column is aligned to the left, and the others to the right."""
     lines = [list(map(printable, row)) for row in (titles, *rows)] if rows else []
-    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        first, *gaps = (" " * (width - cell_len(cell)) for cell, width in zip(line, widths, strict=True))
-        yield "  ".join([line[0] + first, *map(str.__add__, gaps, line[1:])]).rstrip()
+    return in_columns(lines, right=range(1, len(titles)))

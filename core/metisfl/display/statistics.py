@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
+from metisfl.display.columns import in_columns
 from metisfl.display.formatting import printable
 from metisfl.text import plural
 
@@ -94,8 +95,6 @@ def _label(category: CategoryCount) -> str:
     return printable(" or ".join([*category.values, *["missing"] * category.includes_missing]))
 
 
-def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     """The first and the last column are aligned to the left."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for first, *middle, last in rows:
-        yield "  ".join([first.ljust(widths[0]), *map(str.rjust, middle, widths[1:]), last]).rstrip()
+    return in_columns(rows, right=range(1, len(rows[0]) - 1))

@@ -16,7 +16,7 @@ from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
 from metisfl.submission import NeedsImageError, SubmissionError
 from metisfl.submission.project import Project
 from metisfl.submission.requirements import Pinned, pin
-from metisfl.text import plural
+from metisfl.text import plural, shortened
 
 MAX_BYTES = 1_000_000
 """Of the compressed files and the pins. A ConfigMap holds 1 MiB."""
@@ -70,13 +70,15 @@ class Submission:
         if self.source is not None:
             names = sorted({*self.project.selection.sent, *self.project.embedded})
             yield f"{plural(len(names), 'file')} in ConfigMap {self.source['metadata']['name']}:"
-            yield from (f"  {name}" for name in _first(names, _SHOWN_FILES))
+            yield from (f"  {name}" for name in shortened(names, _SHOWN_FILES))
             by_reason = defaultdict(list)
             for name, reason in self.project.selection.left_out.items():
                 by_reason[reason].append(name)
             if by_reason:
                 yield "not sent, unless named with --include:"
-                yield from (f"  {', '.join(_first(each, _SHOWN_LEFT_OUT))} ({why})" for why, each in by_reason.items())
+                yield from (
+                    f"  {', '.join(shortened(each, _SHOWN_LEFT_OUT))} ({why})" for why, each in by_reason.items()
+                )
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"
         if self.pinned is not None:
@@ -152,7 +154,3 @@ def _too_large(project: Project, total: str) -> NeedsImageError:
     sizes = sorted(((file.stat().st_size, name) for name, file in project.selection.sent.items()), reverse=True)
     largest = ", ".join(f"{name} ({size(count)})" for count, name in sizes[:3])
     return NeedsImageError(f"the files have {total}, and {size(MAX_BYTES)} can be sent; the largest are {largest}")
-
-
-def _first(names: list[str], most: int) -> list[str]:
-    return names if len(names) <= most else [*names[:most], f"and {len(names) - most} more"]

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field
 import numpy as np
 
 from metisfl.proto.v1 import model_pb2
+from metisfl.text import listed
 from metisfl.wire.layout import LayoutError
 from metisfl.wire.limits import MAX_NAME_LIST_BYTES, MAX_NAME_LISTS, MAX_TENSOR_NAME
 
@@ -166,5 +167,4 @@ def _digest(names: Sequence[str]) -> str:
 
 def _shown(names: Sequence[str]) -> str:
     """Quoted, so that stray spaces and byte order marks are visible."""
-    first = ", ".join(repr(name[:_SHOWN_CHARACTERS]) for name in names[:_SHOWN_NAMES])
-    return first if len(names) <= _SHOWN_NAMES else f"{first}, … ({len(names)} in all)"
+    return listed((repr(name[:_SHOWN_CHARACTERS]) for name in names), _SHOWN_NAMES)

@@ -22,6 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.proto.v1 import model_pb2
+from metisfl.text import shortened
 from metisfl.wire.huge_pages import HUGE_PAGE, zeros_in_huge_pages
 from metisfl.wire.limits import ALIGNMENT, MAX_DIMENSIONS, MAX_MODEL_BYTES, MAX_TENSOR_NAME, MAX_TENSORS
 
@@ -176,7 +177,7 @@ class Layout:
                 view[...] = array
         problems += [f"tensor '{name}' is not part of the model" for name in arrays if name not in self._offsets]
         if problems:
-            raise LayoutError("; ".join(problems[:5]))
+            raise LayoutError("; ".join(shortened(problems, 5)))
         return buffer
 
     def views(self, buffer: Buffer) -> dict[str, NDArray[np.generic]]:
@@ -224,7 +225,7 @@ class Layout:
         ]
         if not lines and self != other:
             lines = ["the tensors are the same, in another order"]
-        return lines if len(lines) <= limit else [*lines[:limit], f"and {len(lines) - limit} more"]
+        return shortened(lines, limit)
 
     def to_proto(self) -> model_pb2.Layout:
         return model_pb2.Layout(

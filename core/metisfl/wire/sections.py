@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from metisfl.proto.v1 import model_pb2
+from metisfl.text import listed
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer, aligned
 
@@ -80,7 +81,7 @@ class Sections:
         """How the sections in a header differ from these, apart from their layouts; None if they do not."""
         names = [section.name for section in announced]
         if names != self.names:
-            expected, got = (", ".join(f"'{name[:40]}'" for name in each[:5]) for each in (self.names, names))
+            expected, got = (listed((f"'{name[:40]}'" for name in each), 5) for each in (self.names, names))
             return f"expected section {expected}, got {got or 'none'}"
         for (name, encoding), section in zip(self.encodings, announced, strict=True):
             if problem := encoding.mismatch(section):

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from metisfl.proto.v1 import model_pb2
+from metisfl.text import listed
 from metisfl.wire.layout import Layout, LayoutError, TensorSpec
 from metisfl.wire.limits import MAX_MODEL_BYTES, MAX_TENSORS
 from metisfl.wire.tensor_files import MAX_HEADER_BYTES
@@ -134,8 +135,7 @@ class UnsentTensors:
 
 
 def _listed(layout: Layout) -> str:
-    more = len(layout.tensors) - 1
-    return f"tensor '{layout.tensors[0].name}'" + (f" and {more} more" if more else "")
+    return "tensor " + listed((f"'{tensor.name}'" for tensor in layout.tensors), 1)
 
 
 def _tie_of(ties: Mapping[str, str], name: str) -> str:

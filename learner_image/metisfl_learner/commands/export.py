@@ -11,6 +11,7 @@ import click
 
 from metisfl.cli.extras import require
 from metisfl.cli.parameters import parameters_option
+from metisfl.text import listed
 
 if TYPE_CHECKING:
     from metisfl_learner.terms import Terms
@@ -136,9 +137,8 @@ def _how_to_predict(output: Path, preparation: str, parameters: dict[str, str]) 
         )
     target = Preparation.model_validate_json(preparation).table.target_column
     if target is not None and target.values:
-        classes = ", ".join(f"{index} is {value!r}" for index, value in enumerate(target.values[:_SHOWN_CLASSES]))
-        more = ", …" if len(target.values) > _SHOWN_CLASSES else ""
-        text += f"\nClasses are indices into the declared values of {target.name!r}: {classes}{more}\n"
+        classes = listed((f"{index} is {value!r}" for index, value in enumerate(target.values)), _SHOWN_CLASSES)
+        text += f"\nClasses are indices into the declared values of {target.name!r}: {classes}\n"
     return text.rstrip()
 
 

@@ -18,6 +18,7 @@ from metisfl.local.definition import Definition, DefinitionError
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.script_command import Command
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, SpecError, parse_federation
+from metisfl.text import listed
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tasks.local import LocalTerms
@@ -42,7 +43,7 @@ def chosen_learner(federation: Federation, name: str | None) -> Terms:
     for learner in learners:
         if name in (None, learner.learner_id):
             return learner
-    names = ", ".join(learner.learner_id for learner in learners[:10])
+    names = listed(learner.learner_id for learner in learners)
     raise click.UsageError(f"--learner {name}: no learner of this name trains; there are {names}")
 
 

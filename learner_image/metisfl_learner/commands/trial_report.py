@@ -15,7 +15,7 @@ from metisfl.display.formatting import number, size
 from metisfl.host.platforms import peak_memory
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
-from metisfl.text import plural
+from metisfl.text import listed, plural, shortened
 from metisfl.wire.layout import Buffer, Layout, is_float, numpy_dtype
 from metisfl_learner.commands import trial, trial_extensions
 from metisfl_learner.devices import Placement
@@ -149,11 +149,9 @@ def _model(learner: PreparedLearner) -> Iterator[str]:
         training = f"{plural(len(persons.train), 'training person')} with {plural(persons.train.rows, 'row')}"
     yield _row("data", f"{training}, {description.test_examples} held out")
     yield _row("model", f"{description.layout.parameters:,} parameters in {plural(len(tensors), 'tensor')}")
-    shown = tensors[:_MAX_TENSORS]
-    width = max(len(tensor.name) for tensor in shown)
-    yield from (_row("", f"{tensor.name:<{width}}  {tensor}") for tensor in shown)
-    if len(tensors) > _MAX_TENSORS:
-        yield _row("", f"and {len(tensors) - _MAX_TENSORS} more")
+    width = max(len(tensor.name) for tensor in tensors[:_MAX_TENSORS])
+    lines = shortened((f"{tensor.name:<{width}}  {tensor}" for tensor in tensors), _MAX_TENSORS)
+    yield from (_row("", line) for line in lines)
     down, up = sum(encoder.downloads.sizes), sum(encoder.transport.upload_sections(description.layout).sizes)
     yield _row("transfer", f"{size(down)} to the learner and {size(up)} back, each round")
 
@@ -164,7 +162,7 @@ def _extensions(
     spec, learners = federation.spec, trial_extensions.learner_names(federation.spec)
     if selection := spec.selection.custom:
         chosen = trial_extensions.try_selection(selection, learners, report.examples)
-        shown = ", ".join(chosen[:_MAX_LEARNERS]) + (", …" if chosen[_MAX_LEARNERS:] else "")
+        shown = listed(chosen, _MAX_LEARNERS)
         yield _row("selection", f"{selection.entrypoint} chose {len(chosen)} of {len(learners)}: {shown}")
     if rule := spec.aggregation.custom:
         updates = plural(trial_extensions.try_rule(rule, learners, layout, initial, trained, report), "made-up update")

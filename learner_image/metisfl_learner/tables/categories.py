@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
+from metisfl.text import listed
 from metisfl_learner.tables.cells import Cells, as_text
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.numbers import MISSING, Notation
@@ -57,7 +58,7 @@ def _why_unknown(text: str, values: Sequence[str], found: Sequence[str], own: Co
 
 
 def _listed(values: Sequence[str]) -> str:
-    return ", ".join(map(shown, values[:_SHOWN_VALUES])) + (", …" if values[_SHOWN_VALUES:] else "")
+    return listed(map(shown, values), _SHOWN_VALUES)
 
 
 def finder(texts: Sequence[str]) -> Callable[[str], int | None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from metisfl.text import shortened
 from metisfl.wire.model_files import Model
 from metisfl.wire.wrapped_names import counterparts
 from metisfl_learner.tasks.execution import PreparedLearner, export
@@ -15,8 +16,7 @@ def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge
     learner, description = prepared.learner, prepared.description
     model = _with_own_names(description, model)
     if problems := _differences(description, model):
-        more = f"; and {len(problems) - 3} more" if len(problems) > 3 else ""
-        raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(problems[:3])}{more}")
+        raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(shortened(problems, 3))}")
     sent = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
     frozen = description.unsent.frozen.layout.tensors if description.unsent.frozen else ()
     export(prepared, sent, {tensor.name: model[tensor.name] for tensor in frozen}, folder, merge=merge)

@@ -11,6 +11,7 @@ from metisfl.api import FederationState
 from metisfl.display.warnings import warning_lines
 from metisfl.federation.continuation import DURATION_GOES_ON, how_to_continue
 from metisfl.spec.status import MAX_MESSAGE_LENGTH, Condition, ConditionStatus, ConditionType, FederationStatus
+from metisfl.text import plural, shortened
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.component_problems import causes_of_failure, component_problems, first
@@ -199,9 +200,9 @@ def _warnings(situation: Situation) -> list[Condition]:
     if situation.document is None:
         previous = find(situation.previous.conditions, ConditionType.WARNINGS)
         return [previous] if previous else []
-    lines = warning_lines(situation.document.warnings)
-    if len(lines) > _SHOWN_WARNINGS:
-        lines[_SHOWN_WARNINGS:] = [f"and {len(lines) - _SHOWN_WARNINGS} more: metisfl ui {situation.owner.name}"]
+    lines = shortened(
+        warning_lines(situation.document.warnings), _SHOWN_WARNINGS, f": metisfl ui {situation.owner.name}"
+    )
     reported = Judgement(True, Reason.WARNINGS_REPORTED, "\n".join(lines))
     return [dated(ConditionType.WARNINGS, reported, situation)] if lines else []
 
@@ -254,9 +255,5 @@ def evaluators_message(situation: Situation) -> str:
     """Problems of evaluators. No condition depends on them, because training does not wait for them."""
     problems = component_problems(situation, names.LEARNER, evaluators=True) if situation.stage.learners_run else []
     evaluators = situation.document.evaluators if situation.document else []
-    missed = [
-        f"{each.id} did not evaluate {each.missed} {'version' if each.missed == 1 else 'versions'}"
-        for each in evaluators
-        if each.missed
-    ]
-    return "; ".join([*pods.summary(problems, _SHOWN_CAUSES), *missed[:_SHOWN_CAUSES]])
+    missed = [f"{each.id} did not evaluate {plural(each.missed, 'version')}" for each in evaluators if each.missed]
+    return "; ".join([*pods.summary(problems, _SHOWN_CAUSES), *shortened(missed, _SHOWN_CAUSES)])

@@ -10,6 +10,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 
 from metisfl.exits import ControllerExit, LearnerExit
+from metisfl.text import listed, shortened
 from metisfl_operator.names import AGGREGATOR, LABEL_COMPONENT, LEARNER
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
@@ -39,11 +40,8 @@ def summary(problems: Iterable[Problem], most: int) -> list[str]:
     subjects: dict[str, list[str]] = {}
     for problem in problems:
         subjects.setdefault(problem.words, []).append(problem.subject)
-    lines = [
-        f"{names[0]}{f' and {len(names) - 1} more' if len(names) > 1 else ''}: {words}"
-        for words, names in subjects.items()
-    ]
-    return lines if len(lines) <= most else [*lines[:most], f"and {len(lines) - most} more causes"]
+    lines = [f"{listed(names, 1)}: {words}" for words, names in subjects.items()]
+    return shortened(lines, most, " causes")
 
 
 def ready(pod: Manifest) -> bool:

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from metisfl.host.files import TextError, decoded
 from metisfl.spec.problems import closest
+from metisfl.text import listed
 from metisfl_learner.tables import summaries
 from metisfl_simulation.errors import InputError
 
@@ -113,7 +114,7 @@ def _column(written: str) -> str:
 
 def _check_header(names: list[str]) -> None:
     if missing := [name for name in _REQUIRED if name not in names]:
-        found = ", ".join(repr(name[:40]) for name in names[:10]) or "nothing"
+        found = listed(repr(name[:40]) for name in names) or "nothing"
         raise ValueError(f"column {' and '.join(missing)} is missing; the first line has {found}")
     for name in names:
         if name not in _COLUMNS and name not in _IGNORED:

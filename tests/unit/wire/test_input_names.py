@@ -16,7 +16,7 @@ from metisfl.wire.model_files import read_model, version_metadata
     [
         ("columns", "acb", "another order, with 'c' at index 1 instead of 'b'"),
         ("columns", ["\ufeffa", "b ", "c"], r"missing 'a', 'b' and unknown '\ufeffa', 'b '"),
-        ("classes", "abcdefghi", "unknown 'd', 'e', 'f', 'g', 'h', … (6 in all)"),
+        ("classes", "abcdefghi", "unknown 'd', 'e', 'f', 'g', 'h' and 1 more"),
         ("columns", "abcc", "4 entries instead of 3"),
         ("vocabulary", "acb", "the same 3 entries in another order"),
         ("vocabulary", "abd", "some of the 3 entries differ"),

@@ -11,14 +11,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from metisfl.api.reasons import RunReason
-from metisfl.text import plural
+from metisfl.text import listed, plural
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.policies.parameters import Validating
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics
 from metisfl_controller.rounds.values.names import by_number
-
-_SHOWN_NAMES = 10
 
 
 @dataclass
@@ -43,7 +41,7 @@ class Validation:
             return plural(lacking, "more evaluator") if lacking > 0 else ""
         there = Counter(map(_group_of, self.present))
         groups = [group for group, count in plan.awaited.items() if there[group] < count]
-        return f"the evaluators of {_listed(groups)}" if groups else ""
+        return f"the evaluators of {listed(groups)}" if groups else ""
 
     def judge(self, plan: Validating, version: int, now: float, *, stopped: bool) -> Conclusion | None:
         """Call it at every step. `stopped`: a user wants the result of those that have reported."""
@@ -58,7 +56,7 @@ class Validation:
             return None
         if failed and (plan.enough is None or plan.places - len(failed) < plan.enough):
             why = "failed, had no held-out examples, or did not finish within the round's deadline"
-            return Conclusion(RunReason.EVALUATORS_FAILED, f"{_listed(failed)} {why}", complete=False)
+            return Conclusion(RunReason.EVALUATORS_FAILED, f"{listed(failed)} {why}", complete=False)
         if self.awaited(plan) or len(self.present) - len(failed) < (plan.enough or 0):
             self._enough_since = None
             return None
@@ -76,7 +74,7 @@ class Validation:
         message = f"{plural(len(counted), 'evaluator')} evaluated the model on {examples}"
         there = Counter(map(_group_of, counted))
         if lacking := [group for group, size in plan.sizes.items() if there[group] < size]:
-            message += f"; evaluators of {_listed(lacking)} are missing"
+            message += f"; evaluators of {listed(lacking)} are missing"
         return Conclusion(reason, message)
 
 
@@ -86,8 +84,3 @@ def _has_examples(report: EvaluationReport | None) -> bool:
 
 def _group_of(evaluator: str) -> str:
     return evaluator.rpartition("-")[0]
-
-
-def _listed(names: list[str]) -> str:
-    more = len(names) - _SHOWN_NAMES
-    return ", ".join(names[:_SHOWN_NAMES]) + (f" and {more} more" if more > 0 else "")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from metisfl.text import shortened
+
 _TOLD = 3
 """Maximum number of failures in a message, because there may be thousands of learners, with long error messages."""
 
@@ -15,9 +17,7 @@ def by_number(learners: Iterable[str]) -> list[str]:
 
 def failures_in_words(failures: Mapping[str, str]) -> str:
     """The learners that have failed and the reasons, limited to the first few; empty if there are none."""
-    names = by_number(failures)
-    told = [f"{name}: {failures[name]}" for name in names[:_TOLD]]
-    return "; ".join(told) + (f"; and {len(names) - _TOLD} more" if len(names) > _TOLD else "")
+    return "; ".join(shortened((f"{name}: {failures[name]}" for name in by_number(failures)), _TOLD))
 
 
 def _number(learner: str) -> str:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from metisfl.display.columns import in_columns
 from metisfl.display.formatting import best_text, duration, evaluators_name, number, size, training_time
 from metisfl.local.results.metrics import metrics_by_round
 from metisfl.local.results.record import RunRecord
@@ -42,8 +43,7 @@ def comparison_lines(comparison: Comparison) -> list[str]:
     """A table with a column for each run."""
     rows = [("", comparison.runs), *comparison.settings.items(), ("", []), *comparison.results.items()]
     table = [[name, *(cells or [""] * len(comparison.runs))] for name, cells in rows]
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    lines = in_columns(table)
     return lines if comparison.settings else [lines[0], "all fields of spec are the same", *lines[1:]]
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import islice
 from typing import Any
 
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm, _NormBase
 from torch.nn.modules.dropout import _DropoutNd
 
+from metisfl.text import listed
 from metisfl_learner.adapters.torch.batches import batch_size
 from metisfl_learner.usage import Usage
 
@@ -63,8 +63,7 @@ def _needs_no_gradients(module: nn.Module) -> bool:
 
 
 def _listed(names: Collection[str]) -> str:
-    shown = ", ".join(f"'{name}'" for name in islice(names, _SHOWN_LAYERS))
-    return shown if len(names) <= _SHOWN_LAYERS else f"{shown} and {len(names) - _SHOWN_LAYERS} more"
+    return listed((f"'{name}'" for name in names), _SHOWN_LAYERS)
 
 
 def names_without_batch_norm(model: nn.Module) -> list[str]:

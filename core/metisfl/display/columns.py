@@ -1,0 +1,21 @@
+"""Aligns the cells of a table for a terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from rich.cells import cell_len
+
+
+def in_columns(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> list[str]:
+    """One line for each row. `right`: the columns that are aligned to the right.
+
+    Widths are counted in the terminal's cells, of which a Chinese character takes two.
+    """
+    widths = [max(map(cell_len, column)) for column in zip(*rows, strict=True)]
+
+    def padded(column: int, cell: str) -> str:
+        gap = " " * (widths[column] - cell_len(cell))
+        return gap + cell if column in right else cell + gap
+
+    return ["  ".join(padded(*each) for each in enumerate(row)).rstrip() for row in rows]
