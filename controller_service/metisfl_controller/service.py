@@ -184,7 +184,7 @@ async def create_conductor(
         raise
     newest = committed.latest.version if committed.latest else None
     request = read_request(settings.state_dir, newest) if spec.parent else None
-    secret_rounds = federation.spec.scheme.facts.secret_participants and not simulated
+    secret_rounds = federation.spec.noise.facts.secret_participants and not simulated
     return Conductor(
         configuration=configuration,
         uid=uid,

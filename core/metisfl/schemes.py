@@ -1,4 +1,4 @@
-"""The schemes that protect updates, with one row of facts each. See docs/internals/components.md."""
+"""The schemes that hide updates, with one row of facts each. See docs/internals/components.md."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ class Scheme(StrEnum):
     MASKS = "Masks"
     SWARM = "Swarm"
     CKKS = "Ckks"
-    HIDDEN_LEARNERS = "HiddenLearners"
-    """Differential privacy with unit Learner. Only the controller acts on it, so learners' terms say Clear."""
 
     @property
     def facts(self) -> Facts:
@@ -43,8 +41,6 @@ class Facts:
     """Learners share a model key. The controller can read neither updates nor the versions after version 0."""
     learners_merge: bool = False
     """A learner reads the updates and computes the next version."""
-    secret_participants: bool = False
-    """The privacy of learners depends on nobody knowing who takes part in a round."""
 
     @property
     def readable_updates(self) -> bool:
@@ -56,5 +52,4 @@ FACTS = {
     Scheme.MASKS: Facts("privacy.secureAggregation is set", "secure aggregation", "SecureAggregation", masked=True),
     Scheme.SWARM: Facts("topology.type is Swarm", "swarm", "Swarm", encrypted=True, learners_merge=True),
     Scheme.CKKS: Facts("privacy.secureAggregation.type is Ckks", "encrypted with CKKS", "Ckks", encrypted=True),
-    Scheme.HIDDEN_LEARNERS: Facts(secret_participants=True),
 }

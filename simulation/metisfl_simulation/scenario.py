@@ -73,7 +73,7 @@ class Scenario:
             protocol=spec.protocol,
             selection=spec.selection,
             evaluation=type(spec.evaluation)(**evaluation),
-            privacy=spec.privacy if spec.scheme.facts.secret_participants else None,
+            privacy=spec.privacy if spec.noise.facts.secret_participants else None,
             aggregation=stand_in_aggregation(spec),
             termination=type(spec.termination)(**spec.termination.model_dump(include=limits)),
         )
@@ -104,7 +104,7 @@ class Scenario:
             return ["the population has no clients"]
         if (partitions := spec.learner.partitions or count) < count:
             return [f"spec.learner.partitions is {partitions}, but the population has {count} clients; remove it"]
-        if spec.scheme.facts.secret_participants and self.rotates:
+        if spec.noise.facts.secret_participants and self.rotates:
             return [
                 f"privacy.differentialPrivacy with unit Learner draws from all {count} clients, but maxConnected is "
                 f"{self.capacity}; raise it, or simulate fewer clients"

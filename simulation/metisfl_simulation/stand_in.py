@@ -21,7 +21,7 @@ class CountRounds(Aggregation):
 
 def stand_in_aggregation(spec: FederationSpec) -> AggregationSpec:
     """A round needs as many updates as with the real rule."""
-    if spec.scheme.facts.secret_participants:
+    if spec.noise.facts.secret_participants:
         return spec.aggregation
     if spec.protocol.type is ProtocolType.ASYNCHRONOUS:
         return AggregationSpec()

@@ -8,6 +8,8 @@ from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.schemes import Scheme
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.noise import Noise
 from metisfl.wire.encrypted import METADATA_KEY, EncryptedModel, encrypted_layout, encryption_in
 from metisfl.wire.layout import Layout, TensorSpec
 from metisfl_learner.exits import FatalError
@@ -21,11 +23,11 @@ SETTINGS = {
     Scheme.MASKS: {"privacy": {"secureAggregation": {}}},
     Scheme.SWARM: {"topology": {"type": "Swarm"}},
     Scheme.CKKS: {"privacy": {"secureAggregation": {"type": "Ckks"}}},
-    Scheme.HIDDEN_LEARNERS: {
-        "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "1"}},
-        "selection": {"type": "Poisson", "poisson": {"probability": "0.5"}},
-        "aggregation": {"weighting": "Participants"},
-    },
+}
+HIDDEN_LEARNERS = {
+    "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "1"}},
+    "selection": {"type": "Poisson", "poisson": {"probability": "0.5"}},
+    "aggregation": {"weighting": "Participants"},
 }
 # What a Join carries: its fields, the capability that it requires, and the scheme that the learner derives.
 JOINS = {
@@ -33,13 +35,13 @@ JOINS = {
     Scheme.MASKS: (["secure_aggregation"], [pb.CAPABILITY_SECURE_AGGREGATION], Scheme.MASKS),
     Scheme.SWARM: (["encryption"], [pb.CAPABILITY_SWARM], Scheme.SWARM),
     Scheme.CKKS: (["encryption"], [pb.CAPABILITY_CKKS], Scheme.CKKS),
-    Scheme.HIDDEN_LEARNERS: ([], [], Scheme.CLEAR),
 }
 
 
-@pytest.mark.parametrize("scheme", Scheme)
-def test_a_scheme_gets_from_the_spec_to_the_learner(scheme):
-    spec = federation({"name": "a", "replicas": 4}, **SETTINGS[scheme]).spec
+@pytest.mark.parametrize(("scheme", "settings"), [*SETTINGS.items(), (Scheme.CLEAR, HIDDEN_LEARNERS)])
+def test_a_scheme_gets_from_the_spec_to_the_learner(scheme, settings):
+    assert set(SETTINGS) == set(Scheme)
+    spec = federation({"name": "a", "replicas": 4}, **settings).spec
     assert spec.scheme is scheme
     response = pb.JoinResponse(secure_aggregation=secure_aggregation_of(spec), encryption=encryption_of(spec, "key"))
     transport_of(spec).tell(response)
@@ -47,6 +49,30 @@ def test_a_scheme_gets_from_the_spec_to_the_learner(scheme):
     needs = [need.capability.number for need in required_capabilities(spec)]
     assert (fields, needs, Terms.of(response).transport.scheme) == JOINS[scheme]
     assert scheme.facts.readable_updates == (not fields)
+
+
+@pytest.mark.parametrize(
+    ("settings", "scheme", "noise", "stored"),
+    [
+        ({}, Scheme.CLEAR, Noise.NONE, "Clear"),
+        ({"privacy": {"differentialPrivacy": {"epsilon": "1"}}}, Scheme.CLEAR, Noise.LEARNERS, "Clear"),
+        (
+            {"privacy": {"differentialPrivacy": {"epsilon": "1"}, "secureAggregation": {}}},
+            Scheme.MASKS,
+            Noise.LEARNERS,
+            "Masks",
+        ),
+        (HIDDEN_LEARNERS, Scheme.CLEAR, Noise.CONTROLLER, "HiddenLearners"),
+    ],
+)
+def test_noise_is_apart_from_the_scheme_except_in_stored_terms(settings, scheme, noise, stored):
+    study = federation({"name": "a", "replicas": 4}, learner={"entrypoint": "a:B", "dataset": "rows"}, **settings)
+    assert (study.spec.scheme, study.spec.noise) == (scheme, noise)
+    terms = StudyTerms.of(study, "uid", study.spec.learner_groups[0])
+    document = terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+    assert (terms.scheme, document["scheme"]) == (scheme, stored)
+    assert StudyTerms.model_validate(document) == terms
+    assert StudyTerms.model_validate_json(terms.model_dump_json(by_alias=True, exclude_none=True)) == terms
 
 
 def test_the_means_of_groups_are_not_masked():

@@ -131,7 +131,7 @@ class Conductor:
             clock,
             log,
             required_capabilities(federation.spec),
-            hides_activity=federation.spec.scheme.facts.secret_participants,
+            hides_activity=federation.spec.noise.facts.secret_participants,
             stop=self.handover.stop,
             no_aggregators=why_no_aggregators(federation.spec),
         )
@@ -388,7 +388,7 @@ class Conductor:
             self._handle(m.Evaluated(learner.id, evaluation.model_version, report))
 
     def failed(self, learner: Learner, failure: pb.TaskFailure) -> None:
-        if failure.budget_spent and self.privacy.at_learners and not learner.evaluator:
+        if failure.budget_spent and self.privacy.noise.facts.at_learners and not learner.evaluator:
             self.requests.budget_spent()
             self._handle(m.BudgetSpent(learner.id))
             return
@@ -532,7 +532,7 @@ class Conductor:
         state = FederationState.COMPLETE if command.complete else FederationState.FAILED
         self._versions.abandon()
         published, message = await self.committed.publishable(command.published, command.message)
-        names_learners = not command.complete and not self.transport.scheme.facts.secret_participants
+        names_learners = not command.complete and not self.privacy.noise.facts.secret_participants
         if names_learners and (causes := self.registry.causes(message)):
             message = f"{message}; {causes}"
         outcome = Outcome(state, command.reason, message, self.clock(), published)

@@ -43,7 +43,7 @@ class Monitor:
         self._warnings = committed.warnings
         self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
         self._is_group = spec.parent is not None
-        self._hides_participants = spec.scheme.facts.secret_participants
+        self._hides_participants = spec.noise.facts.secret_participants
         self._loop = asyncio.get_running_loop()
         self._lost: dict[str, str] = {}
         """Why learners were lost, until a round is committed after their return."""

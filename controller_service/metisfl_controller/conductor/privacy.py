@@ -44,6 +44,7 @@ class PrivacyAccount:
         background: Background,
     ) -> None:
         self._spec = spec.differential_privacy
+        self.noise = spec.noise
         self._guarantee = guarantee_of(spec)
         self._holds_models = spec.transport.codec is CodecName.INT4
         """Learners may then evaluate several models for one version, so all evaluations count from the first on."""
@@ -56,11 +57,6 @@ class PrivacyAccount:
         self._saving = False
         self.spent = committed.store.spent_before
         self._show()
-
-    @property
-    def at_learners(self) -> bool:
-        """Whether learners add the noise."""
-        return self._spec is not None and self._spec.unit.at_learners
 
     @property
     def document(self) -> PrivacyDocument | None:
@@ -129,7 +125,7 @@ class PrivacyAccount:
 
     def fill(self, task: pb.Task, learner: str, rounds: int) -> None:
         """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
-        if not self.at_learners:
+        if not self.noise.facts.at_learners:
             return
         task.privacy.rounds = rounds
         store = self._committed.store
@@ -143,7 +139,7 @@ class PrivacyAccount:
     def reported(self, report: pb.TrainingReport) -> None:
         """A whole update has arrived, whether or not it counts. The store writes in order, so the loss is on disk
         before a version or a masked sum that contains the update."""
-        if not self.at_learners:
+        if not self.noise.facts.at_learners:
             return
         spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences))
         if not self.spent.covers(spent):

@@ -1,4 +1,5 @@
-"""For each scheme, the training that decides the steps of a round, and the summation that executes them."""
+"""For each scheme, the training that decides the steps of a round, and the summation that executes them.
+A kind of noise that has a row of its own takes precedence."""
 
 from __future__ import annotations
 
@@ -6,6 +7,7 @@ from collections.abc import Callable
 
 from metisfl.schemes import Scheme
 from metisfl.spec import FederationSpec
+from metisfl.spec.noise import Noise
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.privacy import PrivacyAccount
@@ -25,12 +27,12 @@ from metisfl_controller.rounds.training.synchronous.training import RoundTrainin
 def training_and_summation(
     spec: FederationSpec, versions: Versions, connections: Connections, background: Background, privacy: PrivacyAccount
 ) -> tuple[type[RoundTraining], Summation]:
-    table: dict[Scheme, tuple[type[RoundTraining], Callable[[], Summation]]] = {
+    table: dict[Scheme | Noise, tuple[type[RoundTraining], Callable[[], Summation]]] = {
         Scheme.CLEAR: (RoundTraining, ClearSummation),
         Scheme.MASKS: (MaskedTraining, lambda: MaskedSummation(spec, versions, connections, background)),
         Scheme.SWARM: (SwarmTraining, lambda: SwarmSummation(versions, connections)),
         Scheme.CKKS: (RoundTraining, CkksSummation),
-        Scheme.HIDDEN_LEARNERS: (SampledTraining, lambda: NoisySummation(privacy)),
+        Noise.CONTROLLER: (SampledTraining, lambda: NoisySummation(privacy)),
     }
-    training, summation = table[spec.scheme]
+    training, summation = table.get(spec.noise) or table[spec.scheme]
     return training, summation()

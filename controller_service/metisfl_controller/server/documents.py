@@ -159,7 +159,7 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     if machine.phase is Phase.CLOSING and conductor.transport.scheme.facts.learners_merge and machine.round is not None:
         who = f"{machine.round.merger} is merging" if machine.round.merger else "waiting for a learner that may merge"
         return FederationState.TRAINING, "", f"round {machine.round.number}: {who}"
-    status = None if conductor.transport.scheme.facts.secret_participants else machine.round
+    status = None if conductor.privacy.noise.facts.secret_participants else machine.round
     if status and max(len(machine.ready), status.contributions) < status.quorum and (away := _away(conductor)):
         return FederationState.TRAINING, "", f"round {status.number} needs {status.quorum} updates{away}"
     return _STATES[machine.phase], "", machine.termination.remark
@@ -307,7 +307,7 @@ def _seen(conductor: Conductor, learner: Learner) -> dict[str, Any]:
         sums is not None and bool(learner.lease) and learner.id in sums.rounds.streams.open
     )
     # Problems and the time of the last message would show that a learner has had a task.
-    hidden = conductor.transport.scheme.facts.secret_participants and learner.has_been_ready and not learner.evaluator
+    hidden = conductor.privacy.noise.facts.secret_participants and learner.has_been_ready and not learner.evaluator
     return {
         "id": learner.id,
         "group": learner.group,

@@ -19,7 +19,7 @@ def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
     if (privacy := spec.differential_privacy) is None:
         return None
     covers, not_covered = ["models"], []
-    if privacy.unit is PrivacyUnit.LEARNER:
+    if spec.noise.facts.at_controller:
         not_covered.append("the updates that the controller reads")
     else:
         covers.append("updates")

@@ -10,6 +10,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.groups import LearnerGroup
+from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.training import TrainingSpec
@@ -140,7 +141,7 @@ def _overlap(one: str, other: str) -> bool:
 
 def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.DifferentialPrivacy | None:
     """The budget of each learner; None if learners add no noise."""
-    if privacy is None or not privacy.unit.at_learners:
+    if privacy is None or not noise_of(privacy).facts.at_learners:
         return None
     return pb.DifferentialPrivacy(
         epsilon=float(privacy.epsilon),

@@ -11,13 +11,12 @@ from metisfl.offers.settings import Dataset
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import AnalysisType
+from metisfl.spec.noise import noise_of
 from metisfl.spec.protocol import ProtocolType
 from metisfl.text import plural
 
-_READABLE = "not masked: the coordinator can read each one"
 _PROTECTION = {
-    Scheme.CLEAR: _READABLE,
-    Scheme.HIDDEN_LEARNERS: _READABLE,
+    Scheme.CLEAR: "not masked: the coordinator can read each one",
     Scheme.MASKS: "masked: the coordinator reads only sums of at least {} updates",
     Scheme.CKKS: "encrypted: the coordinator cannot read them; sites read means of at least {} updates",
     Scheme.SWARM: "encrypted: the coordinator cannot read them; the sites that merge them read each one",
@@ -158,12 +157,9 @@ def _training(terms: StudyTerms) -> str:
 
 
 def _noise(terms: StudyTerms) -> str:
-    if (privacy := terms.differential_privacy) is None:
-        return "no differential privacy"
-    budget = f"ε {privacy.epsilon}, δ {privacy.delta}"
-    if privacy.unit.at_learners:
-        return f"differential privacy for each {privacy.unit.lower()}, with noise from this site: {budget}"
-    return f"no noise from this site; the controller says that it adds noise to hide whole sites: {budget}"
+    privacy = terms.differential_privacy
+    values = {"unit": privacy.unit.lower(), "budget": f"ε {privacy.epsilon}, δ {privacy.delta}"} if privacy else {}
+    return noise_of(privacy).facts.summary.format(**values)
 
 
 def _row(label: str, text: str) -> str:

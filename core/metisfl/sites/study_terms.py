@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Annotated, Self
 
-from pydantic import Field, StringConstraints
+from pydantic import BeforeValidator, Field, StringConstraints, field_serializer
 
 from metisfl.schemes import Scheme
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.fields import Entrypoint, ObjectName, ParameterKey, ParameterValue, SpecModel
 from metisfl.spec.initial_model import InitialModelSource
+from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.studies import Analyses
@@ -17,6 +18,8 @@ from metisfl.spec.table import StatisticsMode, TableSpec
 from metisfl.spec.training import TrainingSpec
 
 _SPARE_TASKS = 5
+_HIDDEN_LEARNERS = "HiddenLearners"
+"""How stored terms spell scheme Clear if the controller adds the noise. The digests of approved offers include it."""
 
 
 class StudyTerms(SpecModel):
@@ -41,11 +44,16 @@ class StudyTerms(SpecModel):
     local_baseline: bool
     withhold_model: bool
     initial_model_from_learner: bool
-    scheme: Scheme
+    scheme: Annotated[Scheme, BeforeValidator(lambda name: Scheme.CLEAR if name == _HIDDEN_LEARNERS else name)]
     min_contributors: Annotated[int, Field(ge=0, le=1_000_000)]
     """The least number of updates in a sum; 0 without secure aggregation."""
 
     differential_privacy: DifferentialPrivacySpec | None = None
+
+    @field_serializer("scheme")
+    def _stored_scheme(self, scheme: Scheme) -> str:
+        hidden = scheme is Scheme.CLEAR and noise_of(self.differential_privacy).facts.at_controller
+        return _HIDDEN_LEARNERS if hidden else scheme.value
 
     @classmethod
     def of(cls, federation: Federation, uid: str, group: LearnerGroup) -> Self:

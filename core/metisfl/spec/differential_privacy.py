@@ -37,7 +37,7 @@ def _requires(unit: PrivacyUnit, what: str, reason: str, holds: Callable[[Json],
 
 def _learners_require(what: str, reason: str, holds: Callable[[Json], bool], cel: str) -> list[Constraint]:
     """The same for each unit with which learners add the noise."""
-    return [_requires(unit, what, reason, holds, cel) for unit in PrivacyUnit if unit.at_learners]
+    return [_requires(unit, what, reason, holds, cel) for unit in PrivacyUnit if unit is not PrivacyUnit.LEARNER]
 
 
 def _private_metrics_require(what: str, reason: str, holds: Callable[[Json], bool], cel: str) -> Constraint:

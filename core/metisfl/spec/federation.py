@@ -24,8 +24,9 @@ from metisfl.spec.fields import SpecModel
 from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
 from metisfl.spec.learner import LearnerSpec
+from metisfl.spec.noise import Noise, noise_of
 from metisfl.spec.output import OutputSpec
-from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, PrivacyUnit, SecureAggregationSpec
+from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAggregationSpec
 from metisfl.spec.protocol import ProtocolSpec
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
@@ -119,12 +120,14 @@ class FederationSpec(SpecModel):
 
     @property
     def scheme(self) -> Scheme:
-        """How updates are protected at this controller. The constraints allow only one scheme at a time."""
-        if self.differential_privacy is not None and self.differential_privacy.unit is PrivacyUnit.LEARNER:
-            return Scheme.HIDDEN_LEARNERS
+        """How updates are hidden at this controller. The constraints allow only one scheme at a time."""
         if self.topology.type is TopologyType.SWARM:
             return Scheme.SWARM
         return Scheme.CLEAR if self.secure_aggregation is None else Scheme(self.secure_aggregation.type)
+
+    @property
+    def noise(self) -> Noise:
+        return noise_of(self.differential_privacy)
 
     @property
     def secure_aggregation(self) -> SecureAggregationSpec | None:

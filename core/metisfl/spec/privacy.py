@@ -48,11 +48,6 @@ class PrivacyUnit(StrEnum):
     PERSON = "Person"
     LEARNER = "Learner"
 
-    @property
-    def at_learners(self) -> bool:
-        """Whether learners add the noise, and not the controller."""
-        return self is not PrivacyUnit.LEARNER
-
 
 class MetricsMode(StrEnum):
     EXACT = "Exact"

@@ -37,7 +37,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     """Lines, each as soon as it is available, because loading and training may take long. Raises ReportedError and
     ExtensionError."""
     layout, initial, trained, placement = yield from _first_learner(federation, terms, parameters)
-    if federation.spec.scheme.facts.secret_participants:
+    if federation.spec.noise.facts.secret_participants:
         yield from _privacy_of_learners(federation)
     if terms.differential_privacy is not None:
         yield _row("repeatable", "no: every training has new noise")

@@ -37,10 +37,10 @@ class Approval:
         _require(terms.analyses == analyses_json(approved.analyses), "these analyses")
         if terms.evaluator:
             return
-        scheme = Scheme.CLEAR if approved.scheme is Scheme.HIDDEN_LEARNERS else approved.scheme
         masks = terms.secure_aggregation or terms.encryption
-        announced = Scheme.MASKS if terms.secure_aggregation else Scheme.CLEAR
-        _require((terms.encryption.scheme if terms.encryption else announced) == scheme, "this protection of updates")
+        unencrypted = Scheme.MASKS if terms.secure_aggregation else Scheme.CLEAR
+        scheme = terms.encryption.scheme if terms.encryption else unencrypted
+        _require(scheme == approved.scheme, "this protection of updates")
         _require((masks.min_contributors if masks else 0) >= approved.min_contributors, "fewer contributors to a sum")
         noise = differential_privacy_of(approved.differential_privacy)
         _require(terms.differential_privacy == noise, "these settings of differential privacy")

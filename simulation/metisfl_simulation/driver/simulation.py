@@ -142,7 +142,7 @@ class Simulation:
         committed = self._conductor.committed
         records = await committed.in_store(partial(committed.store.rounds, self._version))
         for record in records:
-            secret = self._scenario.federation.spec.scheme.facts.secret_participants
+            secret = self._scenario.federation.spec.noise.facts.secret_participants
             self._tally.committed(record.version, None if secret else record.tasks)
         if records:
             self._waiting_since = self._clock.now

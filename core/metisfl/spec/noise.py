@@ -1,0 +1,38 @@
+"""Who adds the noise of differential privacy, with one row of facts each. `metisfl.schemes` hides the updates."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
+
+
+@dataclass(frozen=True)
+class Facts:
+    summary: str
+    """What an offer tells a site. It may name the `unit` and the `budget`."""
+    at_learners: bool = False
+    """Each learner adds noise to its update, enforces its own budget, and reports what it has spent."""
+    at_controller: bool = False
+    """The controller reads and clips the updates, and adds noise to their sum."""
+    secret_participants: bool = False
+    """The privacy of learners depends on nobody knowing who takes part in a round."""
+
+
+class Noise(Enum):
+    NONE = Facts("no differential privacy")
+    LEARNERS = Facts("differential privacy for each {unit}, with noise from this site: {budget}", at_learners=True)
+    CONTROLLER = Facts(
+        "no noise from this site; the controller says that it adds noise to hide whole sites: {budget}",
+        at_controller=True,
+        secret_participants=True,
+    )
+
+    @property
+    def facts(self) -> Facts:
+        return self.value
+
+
+def noise_of(privacy: DifferentialPrivacySpec | None) -> Noise:
+    if privacy is None:
+        return Noise.NONE
+    return Noise.CONTROLLER if privacy.unit is PrivacyUnit.LEARNER else Noise.LEARNERS
