@@ -252,13 +252,13 @@ spec:
                     size(c.values) == 2)))'
                   message: 'event requires a target of type Number, and must name another column: a Number, or a Category
                     with two values'
-                - rule: self.scaling != 'Standard' || self.statistics != 'Disabled'
+                - rule: '!(self.scaling == ''Standard'' && self.statistics == ''Disabled'')'
                   message: scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None
-                - rule: self.scaling != 'Range' || self.columns.all(c, has(c.values) || (has(self.target) && c.name == self.target)
-                    || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)))
+                - rule: '!(self.scaling == ''Range'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
+                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max))))'
                   message: scaling Range requires min and max for every column of type Number, except the target
-                - rule: self.statistics != 'Private' || self.columns.all(c, has(c.values) || (has(self.target) && c.name ==
-                    self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)))
+                - rule: '!(self.statistics == ''Private'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
+                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max))))'
                   message: statistics Private requires min and max for every column of type Number, except the target
               analyses:
                 items:
@@ -481,7 +481,7 @@ spec:
                   learningRate: '0.05'
                   proximalMu: '0'
                 x-kubernetes-validations:
-                - rule: '!has(self.epochs) || !has(self.steps)'
+                - rule: '!(has(self.epochs) && has(self.steps))'
                   message: set epochs or steps, not both
               evaluation:
                 description: 'How the global model is evaluated, and which version is kept as the best. Learners evaluate
@@ -737,8 +737,8 @@ spec:
                 default:
                   type: Synchronous
                 x-kubernetes-validations:
-                - rule: (!has(self.synchronous) || self.type == 'Synchronous') && (!has(self.semiSynchronous) || self.type
-                    == 'SemiSynchronous') && (!has(self.asynchronous) || self.type == 'Asynchronous')
+                - rule: ((!has(self.synchronous) || self.type == 'Synchronous') && (!has(self.semiSynchronous) || self.type
+                    == 'SemiSynchronous')) && (!has(self.asynchronous) || self.type == 'Asynchronous')
                   message: 'set only the member that type names: synchronous, semiSynchronous or asynchronous'
                 - rule: has(self.type) == has(oldSelf.type) && (!has(self.type) || self.type == oldSelf.type)
                   message: type is fixed when the federation is created; to change it, create another federation
@@ -1202,16 +1202,16 @@ spec:
                   message: centeredClip is for rule CenteredClip only
                 - rule: '!has(self.custom) || self.rule == ''Custom'''
                   message: custom is for rule Custom only
-                - rule: self.rule != 'Custom' || has(self.custom)
+                - rule: '!(self.rule == ''Custom'') || has(self.custom)'
                   message: rule Custom requires custom.entrypoint, the class of your rule
-                - rule: '!has(self.custom) || (self.serverOptimizer.type == ''None'' && !has(self.clipNorm))'
+                - rule: '!has(self.custom) || self.serverOptimizer.type == ''None'' && !has(self.clipNorm)'
                   message: serverOptimizer and clipNorm cannot be used with rule Custom, whose class computes the whole step
                 - rule: '!(self.rule in [''Median'', ''TrimmedMean'', ''Krum'', ''MultiKrum'', ''Bulyan'', ''CenteredClip'',
-                    ''GeometricMedian'']) || (self.serverOptimizer.type == ''None'' && !has(self.clipNorm))'
+                    ''GeometricMedian'']) || self.serverOptimizer.type == ''None'' && !has(self.clipNorm)'
                   message: serverOptimizer and clipNorm are for rules that use the mean of all updates, and not for Median,
                     TrimmedMean, Krum, MultiKrum, Bulyan, CenteredClip, GeometricMedian
-                - rule: '!(self.rule in [''Median'', ''TrimmedMean'', ''Krum'', ''MultiKrum'', ''Bulyan'', ''CenteredClip''])
-                    || self.weighting != ''CompletedBatches'''
+                - rule: '!(self.rule in [''Median'', ''TrimmedMean'', ''Krum'', ''MultiKrum'', ''Bulyan'', ''CenteredClip'']
+                    && self.weighting == ''CompletedBatches'')'
                   message: 'weighting CompletedBatches is not allowed for Median, TrimmedMean, Krum, MultiKrum, Bulyan, CenteredClip:
                     these rules give all updates the same weight, because attackers could claim any weight'
               transport:
@@ -1335,7 +1335,7 @@ spec:
                     - name
                     type: object
                     x-kubernetes-validations:
-                    - rule: has(self.atLeast) != has(self.atMost)
+                    - rule: has(self.atLeast) == !has(self.atMost)
                       message: set exactly one of atLeast and atMost
                   plateau:
                     description: End the federation when a metric stops improving.
@@ -1977,11 +1977,11 @@ spec:
                     x-kubernetes-validations:
                     - rule: '!(self.type in [''NodePort'', ''Ingress'', ''Gateway'']) || has(self.host)'
                       message: types NodePort, Ingress and Gateway require host, the address that sites connect to
-                    - rule: (self.type == 'Gateway') == has(self.gateway)
+                    - rule: has(self.gateway) == (self.type == 'Gateway')
                       message: gateway is required for type Gateway, and not allowed for other types
-                    - rule: self.type == 'Ingress' || !has(self.ingressClassName)
+                    - rule: '!has(self.ingressClassName) || self.type == ''Ingress'''
                       message: ingressClassName is for type Ingress only
-                    - rule: self.type in ['NodePort', 'LoadBalancer'] || !has(self.nodePort)
+                    - rule: '!has(self.nodePort) || self.type in [''NodePort'', ''LoadBalancer'']'
                       message: nodePort is for types NodePort and LoadBalancer only
                     - rule: self.type == 'LoadBalancer' || !has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges)
                         == 0
@@ -2021,7 +2021,7 @@ spec:
                       retain: false
                       size: 1Gi
                     x-kubernetes-validations:
-                    - rule: '!has(self.existingClaim) || !(has(self.retain) && self.retain || has(self.storageClassName))'
+                    - rule: '!(has(self.existingClaim) && (self.retain == true || has(self.storageClassName)))'
                       message: existingClaim cannot be combined with storageClassName, as the claim has one, or with retain,
                         as it is never deleted
                     - rule: has(self.existingClaim) == has(oldSelf.existingClaim) && (!has(self.existingClaim) || self.existingClaim
@@ -2457,8 +2457,8 @@ spec:
             - learnerGroups
             type: object
             x-kubernetes-validations:
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.table) || self.table.statistics
-                in [''Disabled'', ''Private'']'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.table)) || has(self.table) &&
+                self.table.statistics in [''Disabled'', ''Private'']'
               message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and
                 have no noise; declare min and max, and set it to Private'
             - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
@@ -2485,11 +2485,11 @@ spec:
                 || !has(self.parent)
               message: 'protocol.synchronous.overlap requires a federation without parent: a group does not know its parent''s
                 next round'
-            - rule: '!(has(self.evaluation) && has(self.evaluation.best)) || self.evaluation.best.source != ''Evaluators''
-                || self.learnerGroups.exists(g, has(g.role) && g.role == ''Evaluator'')'
+            - rule: '!(has(self.evaluation.best) && self.evaluation.best.source == ''Evaluators'') || (self.learnerGroups.exists(g,
+                has(g.role) && g.role == ''Evaluator''))'
               message: source Evaluators in evaluation.best requires a learner group with role Evaluator
-            - rule: '!has(self.output) || self.output.versions != ''Best'' || has(self.evaluation) && has(self.evaluation.best)
-                || has(self.termination) && (has(self.termination.plateau) || has(self.termination.targetMetric))'
+            - rule: '!(has(self.output) && self.output.versions == ''Best'') || has(self.evaluation.best) || has(self.termination.targetMetric)
+                || has(self.termination.plateau)'
               message: output.versions Best requires evaluation.best, termination.plateau or termination.targetMetric
             - rule: '(self.learnerGroups.all(g, has(g.role) && g.role == ''Evaluator'') ? self.learnerGroups.map(g, has(g.maxLearners)
                 ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() : self.learnerGroups.map(g, has(g.role) && g.role
@@ -2498,9 +2498,8 @@ spec:
                 && self.initialModel.from != ''FirstLearner''))'
               message: learnerGroups must have at least one learner that trains; to evaluate a model without training, set
                 initialModel and give all groups role Evaluator
-            - rule: '!self.learnerGroups.all(g, has(g.role) && g.role == ''Evaluator'') || !(has(self.privacy) || has(self.parent)
-                || (has(self.topology) && self.topology.type == ''Swarm'') || (has(self.table) && self.table.statistics ==
-                ''Only''))'
+            - rule: '!((self.learnerGroups.all(g, has(g.role) && g.role == ''Evaluator''))) || !(has(self.privacy) || has(self.parent)
+                || self.topology.type == ''Swarm'' || has(self.table) && self.table.statistics == ''Only'')'
               message: 'evaluators alone send exact metrics, and neither updates nor statistics: remove privacy, parent, topology
                 Swarm and table.statistics Only'
             - rule: '!has(self.selection) || !has(self.selection.minLearners) || self.selection.minLearners <= (self.learnerGroups.all(g,
@@ -2513,9 +2512,9 @@ spec:
                 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() <= self.learner.partitions'
               message: learner.partitions must be at least the sum of replicas and maxLearners over all learnerGroups that
                 train
-            - rule: '!has(self.termination) || !((has(self.termination.targetMetric) && self.termination.targetMetric.source
-                == ''Evaluators'') || (has(self.termination.plateau) && self.termination.plateau.source == ''Evaluators''))
-                || self.learnerGroups.exists(g, has(g.role) && g.role == ''Evaluator'')'
+            - rule: '!(has(self.termination.targetMetric) && self.termination.targetMetric.source == ''Evaluators'' || has(self.termination.plateau)
+                && self.termination.plateau.source == ''Evaluators'') || (self.learnerGroups.exists(g, has(g.role) && g.role
+                == ''Evaluator''))'
               message: source Evaluators in termination requires a learner group with role Evaluator
             - rule: self.learnerGroups.all(g, (has(g.external) && g.external) == has(g.maxLearners))
               message: maxLearners is required for external learner groups, and not allowed for others
@@ -2559,8 +2558,7 @@ spec:
                 || self.privacy.secureAggregation.type != ''Ckks'')'
               message: 'learnerGroups[].aggregator requires no privacy.secureAggregation of type Ckks: an aggregator''s controller
                 must read the models'
-            - rule: '!has(self.controller) || !has(self.controller.expose) || !(self.controller.expose.type in [''Ingress'',
-                ''Gateway'']) || (has(self.security) && has(self.security.tls) && self.security.tls.mode != ''Disabled'')'
+            - rule: '!(self.controller.expose.type in [''Ingress'', ''Gateway''] && self.security.tls.mode == ''Disabled'')'
               message: 'controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not
                 be Disabled'
             - rule: self.learnerGroups.all(g, (!has(g.env) || g.env.all(e, !e.name.startsWith('METISFL_')))) && (!has(self.controller)
@@ -2598,42 +2596,42 @@ spec:
                 >= needed) && (!has(self.selection.custom) || self.selection.custom.learners >= needed))'
               message: 'Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3: add learners,
                 select more of them, or reduce byzantine'
-            - rule: '!has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates
-                != ''NextRound'' || self.transport.codec == ''Float32'''
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates) && self.protocol.synchronous.lateUpdates
+                == ''NextRound'') || self.transport.codec == ''Float32'''
               message: 'protocol.synchronous.lateUpdates NextRound requires transport.codec Float32: with other codecs, updates
                 are differences to a model that is no longer available in the next round'
-            - rule: '!(self.protocol.type == ''Asynchronous'') || (has(self.protocol.asynchronous) && has(self.protocol.asynchronous.bufferSize)
-                && self.protocol.asynchronous.bufferSize > 1) || self.transport.codec == ''Float32'''
+            - rule: '!(self.protocol.type == ''Asynchronous'' && !(has(self.protocol.asynchronous) && has(self.protocol.asynchronous.bufferSize)
+                && double(self.protocol.asynchronous.bufferSize) > 1.0)) || self.transport.codec == ''Float32'''
               message: 'protocol Asynchronous with bufferSize 1 requires transport.codec Float32: it mixes whole models, and
                 other codecs send differences; to use another codec, set bufferSize to 2 or more'
-            - rule: '!(self.protocol.type == ''Asynchronous'') || !self.aggregation.deterministic'
+            - rule: '!(self.protocol.type == ''Asynchronous'' && self.aggregation.deterministic == true)'
               message: 'aggregation.deterministic requires a protocol with rounds: with protocol Asynchronous, a version depends
                 on the order in which updates arrive'
             - rule: '!(self.protocol.type == ''Asynchronous'') || self.aggregation.rule in [''FedAvg'', ''FedStride'', ''FedNova'',
                 ''FedRec'']'
               message: 'protocol Asynchronous requires aggregation.rule FedAvg, FedStride, FedNova, FedRec: other rules compare
                 updates of a round, which were all trained from the same version'
-            - rule: '!(self.protocol.type == ''Asynchronous'') || self.aggregation.rule != ''FedRec'' || !has(self.protocol.asynchronous)
-                || !has(self.protocol.asynchronous.bufferSize) || self.protocol.asynchronous.bufferSize == 1'
+            - rule: '!(self.protocol.type == ''Asynchronous'' && self.aggregation.rule == ''FedRec'' && has(self.protocol.asynchronous)
+                && has(self.protocol.asynchronous.bufferSize) && double(self.protocol.asynchronous.bufferSize) > 1.0)'
               message: 'aggregation.rule FedRec with protocol Asynchronous requires bufferSize 1: it stores whole models,
                 and with a larger buffer learners send differences to a version that may no longer be available'
             - rule: '!(self.protocol.type == ''Asynchronous'') || self.selection.type == ''All'''
               message: 'protocol Asynchronous requires selection.type All: every learner gets its next task immediately'
-            - rule: self.transport.codec != 'TopK' || !(self.aggregation.rule in ['Median', 'TrimmedMean', 'Bulyan'])
+            - rule: '!(self.transport.codec == ''TopK'' && self.aggregation.rule in [''Median'', ''TrimmedMean'', ''Bulyan''])'
               message: 'transport.codec TopK cannot be used with aggregation.rule Median, TrimmedMean or Bulyan: values that
                 an update omits count as 0, so these rules hardly change a parameter that fewer than half of the learners
                 send; use another codec, such as Int8, or a rule that compares whole updates, such as MultiKrum or GeometricMedian'
-            - rule: self.aggregation.rule != 'Scaffold' || self.aggregation.weighting != 'CompletedBatches'
+            - rule: '!(self.aggregation.rule == ''Scaffold'' && self.aggregation.weighting == ''CompletedBatches'')'
               message: 'aggregation.rule Scaffold requires weights that stay the same from round to round: set aggregation.weighting
                 to TrainingExamples or Participants'
-            - rule: self.aggregation.rule != 'Scaffold' || double(self.training.learningRate) > 0.0
+            - rule: '!(self.aggregation.rule == ''Scaffold'') || double(self.training.learningRate) > 0.0'
               message: aggregation.rule Scaffold divides by training.learningRate, which must be above 0
-            - rule: self.aggregation.rule != 'Scaffold' || !has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates)
-                || self.protocol.synchronous.lateUpdates != 'NextRound'
+            - rule: '!(self.aggregation.rule == ''Scaffold'' && has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
+                && self.protocol.synchronous.lateUpdates == ''NextRound'')'
               message: 'aggregation.rule Scaffold requires protocol.synchronous.lateUpdates Drop: control variates are only
                 valid in the round in which they were computed'
-            - rule: self.protocol.type != 'SemiSynchronous' || (!has(self.training.steps) && (!has(self.training.epochs) ||
-                self.training.epochs == 1))
+            - rule: '!(self.protocol.type == ''SemiSynchronous'') || !has(self.training.steps) && !(has(self.training.epochs)
+                && double(self.training.epochs) > 1.0)'
               message: 'protocol SemiSynchronous sets how much each learner trains: remove training.steps, and training.epochs
                 unless it is 1'
             - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)

@@ -9,10 +9,11 @@ from pydantic import Field
 
 from metisfl.spec import participants, robust, server_optimizer
 from metisfl.spec.aggregation_rules import PROPERTIES, AggregationRule, RuleProperties
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json, equals, has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.custom import CustomAggregationSpec
 from metisfl.spec.fields import DecimalBelowOne, PositiveDecimalString, SpecModel
-from metisfl.spec.members import Selector, only_for
+from metisfl.spec.members import only_for
 from metisfl.spec.robust import (
     BulyanSpec,
     CenteredClipSpec,
@@ -146,33 +147,26 @@ def _custom_rule_has_enough_learners(spec: Json) -> bool:
     return custom is None or participants.suffice(spec, custom.get("minUpdates", 1))
 
 
-def _custom_rule_stands_alone(aggregation: Json) -> bool:
-    optimizer = aggregation.get("serverOptimizer", {}).get("type", "None")
-    return "custom" not in aggregation or (optimizer == "None" and "clipNorm" not in aggregation)
-
-
 CONSTRAINTS: tuple[Constraint, ...] = (
     *(
         only_for(
             ("spec", "aggregation"),
             {properties.member: rule},
             f"{properties.member} is for rule {rule} only",
-            selector=Selector("rule"),
+            selector="rule",
         )
         for rule, properties in PROPERTIES.items()
         if properties.member
     ),
-    Constraint(
-        path=("spec", "aggregation"),
-        message="rule Custom requires custom.entrypoint, the class of your rule",
-        holds=lambda aggregation: aggregation.get("rule") != AggregationRule.CUSTOM or "custom" in aggregation,
-        cel=f"self.rule != '{AggregationRule.CUSTOM}' || has(self.custom)",
+    require(
+        equals("rule", AggregationRule.CUSTOM).implies(has("custom")),
+        "rule Custom requires custom.entrypoint, the class of your rule",
+        ("spec", "aggregation"),
     ),
-    Constraint(
-        path=("spec", "aggregation"),
-        message="serverOptimizer and clipNorm cannot be used with rule Custom, whose class computes the whole step",
-        holds=_custom_rule_stands_alone,
-        cel="!has(self.custom) || (self.serverOptimizer.type == 'None' && !has(self.clipNorm))",
+    require(
+        has("custom").implies(server_optimizer.PLAIN_STEP),
+        "serverOptimizer and clipNorm cannot be used with rule Custom, whose class computes the whole step",
+        ("spec", "aggregation"),
     ),
     Constraint(
         path=("spec",),

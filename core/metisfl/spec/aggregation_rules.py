@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, StrEnum, auto
 
-from metisfl.spec.constraint import Json
+from metisfl.spec.conditions import Json
 
 
 class AggregationRule(StrEnum):

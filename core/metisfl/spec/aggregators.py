@@ -13,7 +13,8 @@ from pydantic import Field
 
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import properties_of, rules_that
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import GroupName, ObjectName, SpecModel
 from metisfl.spec.overlap import NO_OVERLAP, has_overlap
 from metisfl.spec.privacy import NOT_CKKS, is_ckks

@@ -10,7 +10,8 @@ from typing import Annotated
 
 from pydantic import Field
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.table import MAX_COLUMNS, ColumnSpec, TableSpec, Text
 

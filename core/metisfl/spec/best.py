@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import equals, has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import MetricName, SpecModel
-from metisfl.spec.termination import Goal, MetricSource, TerminationSpec
+from metisfl.spec.groups import HAS_EVALUATORS
+from metisfl.spec.termination import ENDS_BY_METRIC, Goal, MetricSource, TerminationSpec
 
 
 class BestSpec(SpecModel):
@@ -30,31 +32,13 @@ def default_best(termination: TerminationSpec) -> BestSpec | None:
     return None
 
 
-def _evaluators_are_there(spec: Json) -> bool:
-    source = spec.get("evaluation", {}).get("best", {}).get("source")
-    return source != MetricSource.EVALUATORS or any(group.get("role") == "Evaluator" for group in spec["learnerGroups"])
-
-
-def _best_is_defined(spec: Json) -> bool:
-    defined = "best" in spec.get("evaluation", {}) or {"plateau", "targetMetric"} & spec.get("termination", {}).keys()
-    return bool(defined) or spec.get("output", {}).get("versions") != "Best"
-
-
-_HAS_BEST = "has(self.evaluation) && has(self.evaluation.best)"
-
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec",),
-        message="source Evaluators in evaluation.best requires a learner group with role Evaluator",
-        holds=_evaluators_are_there,
-        cel=f"!({_HAS_BEST}) || self.evaluation.best.source != 'Evaluators' || "
-        "self.learnerGroups.exists(g, has(g.role) && g.role == 'Evaluator')",
+    require(
+        equals("evaluation.best.source", MetricSource.EVALUATORS).implies(HAS_EVALUATORS),
+        "source Evaluators in evaluation.best requires a learner group with role Evaluator",
     ),
-    Constraint(
-        path=("spec",),
-        message="output.versions Best requires evaluation.best, termination.plateau or termination.targetMetric",
-        holds=_best_is_defined,
-        cel=f"!has(self.output) || self.output.versions != 'Best' || {_HAS_BEST} || has(self.termination) && "
-        "(has(self.termination.plateau) || has(self.termination.targetMetric))",
+    require(
+        equals("output.versions", "Best").implies(has("evaluation.best") | ENDS_BY_METRIC),
+        "output.versions Best requires evaluation.best, termination.plateau or termination.targetMetric",
     ),
 )

@@ -1,15 +1,16 @@
 """A constraint across fields of a Federation: in Python, and as CEL for the API server.
 
-Tests check both forms with the same cases.
+`require` derives both forms from one condition. Constraints on the items of lists state each form, and tests check both
+with the same cases.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-Json = Mapping[str, Any]
+from metisfl.spec.conditions import Condition, Json, Place
 
 
 @dataclass(frozen=True)
@@ -22,7 +23,26 @@ class Constraint:
     path: tuple[str, ...]
     message: str
     holds: Callable[[Json], bool]
-    cel: str
+    cel: str | Callable[[Place], str]
+
+
+def require(condition: Condition, message: str, path: tuple[str, ...] = ("spec",)) -> Constraint:
+    """The object at `path` must meet the condition, if it is set."""
+    return Constraint(path, message, condition.holds, condition.cel)
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A choice in `spec` that restricts other fields. Messages begin with `name`."""
+
+    name: str
+    chosen: Condition
+
+    def requires(self, what: str, reason: str, condition: Condition) -> Constraint:
+        return require(self.chosen.implies(condition), f"{self.name} requires {what}: {reason}")
+
+    def excludes(self, what: str, reason: str, condition: Condition) -> Constraint:
+        return require(~(self.chosen & condition), f"{self.name} cannot be combined with {what}: {reason}")
 
 
 @dataclass(frozen=True)

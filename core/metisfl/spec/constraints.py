@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from metisfl.spec import (
     aggregation,
@@ -31,7 +31,8 @@ from metisfl.spec import (
     training,
     transport,
 )
-from metisfl.spec.constraint import BrokenConstraintsError, Constraint, Json
+from metisfl.spec.conditions import Json, value_at
+from metisfl.spec.constraint import BrokenConstraintsError, Constraint
 from metisfl.spec.field_table import FIXED
 
 if TYPE_CHECKING:
@@ -109,16 +110,6 @@ def _both(old: Json, new: Json, path: tuple[str, ...]) -> Iterator[tuple[Json, J
         yield from _both(old.get(key) or {}, new.get(key) or {}, rest)
 
 
-def _at(document: Json, path: tuple[str, ...]) -> Json | None:
-    value: Any = document
-    for key in path:
-        value = value.get(key)
-        if value is None:
-            return None
-    found: Json = value
-    return found
-
-
 def cluster_problems(federation: Federation) -> list[str]:
     """One line for each of CLUSTER_CONSTRAINTS that is broken."""
     try:
@@ -132,7 +123,7 @@ def check(federation: Json, constraints: tuple[Constraint, ...] = CONSTRAINTS) -
     """Raise BrokenConstraintsError if a constraint is broken. `federation`: plain JSON with defaults."""
     problems = []
     for rule in constraints:
-        target = _at(federation, rule.path)
+        target = value_at(federation, rule.path)
         if target is not None and not rule.holds(target):
             where = ".".join(rule.path)
             problems.append(f"{where}: {rule.message}" if where else rule.message)

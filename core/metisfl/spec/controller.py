@@ -6,7 +6,8 @@ from typing import Annotated
 
 from pydantic import Field
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import equals, has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.expose import ExposeSpec
 from metisfl.spec.fields import Image, MemoryQuantity, ObjectName, PodPart, Quantity, SpecModel
 from metisfl.spec.learner import SourceRef
@@ -67,16 +68,11 @@ class ControllerSpec(PodOptions):
     300Mi in addition. By default, 60 percent of the pod's memory limit, or of the machine's memory."""
 
 
-def _existing_claim_is_not_changed(storage: Json) -> bool:
-    return "existingClaim" not in storage or not (storage.get("retain") or "storageClassName" in storage)
-
-
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec", "controller", "storage"),
-        message="existingClaim cannot be combined with storageClassName, as the claim has one, or with retain, as it "
+    require(
+        ~(has("existingClaim") & (equals("retain", True) | has("storageClassName"))),
+        "existingClaim cannot be combined with storageClassName, as the claim has one, or with retain, as it "
         "is never deleted",
-        holds=_existing_claim_is_not_changed,
-        cel="!has(self.existingClaim) || !(has(self.retain) && self.retain || has(self.storageClassName))",
+        ("spec", "controller", "storage"),
     ),
 )

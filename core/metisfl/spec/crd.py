@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import reduce
 from typing import Any
 
+from metisfl.spec.conditions import Place
 from metisfl.spec.constraints import CLUSTER_CONSTRAINTS, CONSTRAINTS
 from metisfl.spec.examples import explained
 from metisfl.spec.federation import API_GROUP, API_VERSION, KIND, PLURAL, Federation, FederationSpec
@@ -89,8 +92,9 @@ def _with_examples(spec: Schema, parents: str = "") -> Schema:
 def _add_rules(root: Schema) -> None:
     _validate(root, (), _name_rule(), "metadata.name must be lower-case letters, digits and '-', at most 40 characters")
     for rule in (*CONSTRAINTS, *CLUSTER_CONSTRAINTS):
-        if rule.cel:
-            _validate(root, rule.path, rule.cel, rule.message)
+        place = replace(reduce(Place.child, rule.path, Place("", root, Federation)), name="self")
+        if cel := rule.cel if isinstance(rule.cel, str) else rule.cel(place):
+            _validate(root, rule.path, cel, rule.message)
     for fixed in FIXED:
         _validate(root, fixed.path, fixed.cel, fixed.message)
 

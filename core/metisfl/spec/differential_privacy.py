@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.privacy import MetricsMode, PrivacyUnit
 from metisfl.spec.protocol import LateUpdates, ProtocolType
 from metisfl.spec.selection import SelectionType

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.privacy import NOT_CKKS, SecureAggregationSpec, is_ckks
 from metisfl.spec.protocol import LateUpdates, ProtocolType
 from metisfl.spec.server_optimizer import ServerOptimizerType

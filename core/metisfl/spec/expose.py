@@ -7,7 +7,8 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json, equals, has, one_of
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import ObjectName, SpecModel
 from metisfl.spec.members import only_for
 
@@ -79,46 +80,29 @@ class ExposeSpec(SpecModel):
     gateway: GatewayRef | None = None
 
 
-def _type_needs_host(expose: Json) -> bool:
-    return expose.get("type") not in ("NodePort", "Ingress", "Gateway") or "host" in expose
-
-
 def _source_ranges_need_load_balancer(expose: Json) -> bool:
     return expose.get("type") == "LoadBalancer" or not expose.get("loadBalancerSourceRanges")
-
-
-def _passthrough_has_tls(spec: Json) -> bool:
-    kind = spec.get("controller", {}).get("expose", {}).get("type")
-    return kind not in ("Ingress", "Gateway") or spec.get("security", {}).get("tls", {}).get("mode") != "Disabled"
 
 
 _PATH = ("spec", "controller", "expose")
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=_PATH,
-        message="types NodePort, Ingress and Gateway require host, the address that sites connect to",
-        holds=_type_needs_host,
-        cel="!(self.type in ['NodePort', 'Ingress', 'Gateway']) || has(self.host)",
+    require(
+        one_of("type", ("NodePort", "Ingress", "Gateway")).implies(has("host")),
+        "types NodePort, Ingress and Gateway require host, the address that sites connect to",
+        _PATH,
     ),
     only_for(
         _PATH,
         {"gateway": ExposeType.GATEWAY},
         "gateway is required for type Gateway, and not allowed for other types",
         required=True,
-        selector_first=True,
     ),
-    only_for(
-        _PATH,
-        {"ingressClassName": ExposeType.INGRESS},
-        "ingressClassName is for type Ingress only",
-        selector_first=True,
-    ),
+    only_for(_PATH, {"ingressClassName": ExposeType.INGRESS}, "ingressClassName is for type Ingress only"),
     only_for(
         _PATH,
         {"nodePort": (ExposeType.NODE_PORT, ExposeType.LOAD_BALANCER)},
         "nodePort is for types NodePort and LoadBalancer only",
-        selector_first=True,
     ),
     Constraint(
         path=_PATH,
@@ -127,13 +111,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         cel="self.type == 'LoadBalancer' || !has(self.loadBalancerSourceRanges) || "
         "size(self.loadBalancerSourceRanges) == 0",
     ),
-    Constraint(
-        path=("spec",),
-        message="controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not "
+    require(
+        ~(one_of("controller.expose.type", ("Ingress", "Gateway")) & equals("security.tls.mode", "Disabled")),
+        "controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not "
         "be Disabled",
-        holds=_passthrough_has_tls,
-        cel="!has(self.controller) || !has(self.controller.expose) || "
-        "!(self.controller.expose.type in ['Ingress', 'Gateway']) || "
-        "(has(self.security) && has(self.security.tls) && self.security.tls.mode != 'Disabled')",
     ),
 )

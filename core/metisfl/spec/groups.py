@@ -8,7 +8,8 @@ from typing import Annotated
 from pydantic import Field
 from pydantic.alias_generators import to_camel
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json, equals, has, twins
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import (
     GroupName,
     Image,
@@ -165,20 +166,6 @@ def _has_work(spec: Json) -> bool:
     return _members(spec) >= 1 and (has_model or not only_evaluators(spec))
 
 
-def _evaluators_need_nothing_else(spec: Json) -> bool:
-    ends_with_statistics = spec.get("table", {}).get("statistics") == "Only"
-    is_swarm = spec.get("topology", {}).get("type") == "Swarm"
-    return not only_evaluators(spec) or not ("privacy" in spec or "parent" in spec or is_swarm or ends_with_statistics)
-
-
-def _evaluators_are_there(spec: Json) -> bool:
-    ending = spec.get("termination", {})
-    sources = [ending.get(criterion, {}).get("source") for criterion in ("targetMetric", "plateau")]
-    return MetricSource.EVALUATORS not in sources or any(
-        group.get("role") == Role.EVALUATOR for group in spec["learnerGroups"]
-    )
-
-
 def _partitions_suffice(spec: Json) -> bool:
     partitions = spec["learner"].get("partitions")
     return partitions is None or total_size(spec) <= partitions
@@ -217,11 +204,15 @@ SIZE = f"{_EVALUATES} ? 0 : {_ANY_SIZE}"
 SUM_OF_SIZES = f"self.learnerGroups.map(g, {SIZE}).sum()"
 ONLY_EVALUATORS = f"self.learnerGroups.all(g, {_EVALUATES})"
 _MEMBERS = f"({ONLY_EVALUATORS} ? self.learnerGroups.map(g, {_ANY_SIZE}).sum() : {SUM_OF_SIZES})"
-_BY_EVALUATORS = " || ".join(
-    f"(has(self.termination.{criterion}) && self.termination.{criterion}.source == 'Evaluators')"
-    for criterion in ("targetMetric", "plateau")
-)
 _NO_POD_FIELDS = " && ".join(f"!has(g.{field})" for field in _POD_FIELDS)
+
+_BY_EVALUATORS = equals("termination.targetMetric.source", MetricSource.EVALUATORS) | equals(
+    "termination.plateau.source", MetricSource.EVALUATORS
+)
+HAS_EVALUATORS = twins(
+    lambda spec: any(group.get("role") == Role.EVALUATOR for group in spec["learnerGroups"]),
+    f"self.learnerGroups.exists(g, {_EVALUATES})",
+)
 
 CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
@@ -232,14 +223,11 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         cel=f"{_MEMBERS} >= 1 && (!{ONLY_EVALUATORS} || "
         "(has(self.initialModel) && has(self.initialModel.from) && self.initialModel.from != 'FirstLearner'))",
     ),
-    Constraint(
-        path=("spec",),
-        message="evaluators alone send exact metrics, and neither updates nor statistics: remove privacy, parent, "
+    require(
+        ~twins(only_evaluators, ONLY_EVALUATORS)
+        | ~(has("privacy") | has("parent") | equals("topology.type", "Swarm") | equals("table.statistics", "Only")),
+        "evaluators alone send exact metrics, and neither updates nor statistics: remove privacy, parent, "
         "topology Swarm and table.statistics Only",
-        holds=_evaluators_need_nothing_else,
-        cel=f"!{ONLY_EVALUATORS} || !(has(self.privacy) || has(self.parent) || "
-        "(has(self.topology) && self.topology.type == 'Swarm') || "
-        "(has(self.table) && self.table.statistics == 'Only'))",
     ),
     Constraint(
         path=("spec",),
@@ -255,11 +243,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         holds=_partitions_suffice,
         cel=f"!has(self.learner.partitions) || {SUM_OF_SIZES} <= self.learner.partitions",
     ),
-    Constraint(
-        path=("spec",),
-        message="source Evaluators in termination requires a learner group with role Evaluator",
-        holds=_evaluators_are_there,
-        cel=f"!has(self.termination) || !({_BY_EVALUATORS}) || self.learnerGroups.exists(g, {_EVALUATES})",
+    require(
+        _BY_EVALUATORS.implies(HAS_EVALUATORS),
+        "source Evaluators in termination requires a learner group with role Evaluator",
     ),
     Constraint(
         path=("spec",),

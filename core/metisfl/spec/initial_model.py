@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import ObjectName, SpecModel
-from metisfl.spec.members import Selector, only_for
+from metisfl.spec.members import only_for
 
 # URLs with an @ before the path would contain credentials, which everyone who can read the object would see.
 FileUrl = Annotated[str, StringConstraints(pattern=r"^https?://[^\s/?#@]{1,253}(/[^\s#]*)$", max_length=2000)]
@@ -47,11 +48,6 @@ class InitialModelSpec(SpecModel):
 
 
 _PATH = ("spec", "initialModel")
-_FROM = Selector("from")
-
-
-def _urls_have_a_checksum(initial: Json) -> bool:
-    return "url" not in initial or "sha256" in initial
 
 
 CONSTRAINTS: tuple[Constraint, ...] = (
@@ -63,19 +59,14 @@ CONSTRAINTS: tuple[Constraint, ...] = (
             "federation": InitialModelSource.FEDERATION,
         },
         "set file with from: File, url with from: Url, federation with from: Federation, and none of them otherwise",
-        selector=_FROM,
+        selector="from",
         required=True,
     ),
     only_for(
         _PATH,
         {"sha256": (InitialModelSource.FILE, InitialModelSource.URL)},
         "sha256 is for from: File and from: Url only",
-        selector=_FROM,
+        selector="from",
     ),
-    Constraint(
-        path=_PATH,
-        message="a url requires the sha256 of its file",
-        holds=_urls_have_a_checksum,
-        cel="!has(self.url) || has(self.sha256)",
-    ),
+    require(has("url").implies(has("sha256")), "a url requires the sha256 of its file", _PATH),
 )

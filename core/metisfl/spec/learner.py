@@ -8,7 +8,8 @@ from typing import Annotated
 from pydantic import Field, StringConstraints
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
 
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from metisfl.spec.aggregation_rules import properties_of, rules_that
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.protocol import LateUpdates
 from metisfl.spec.topology import NOT_SWARM, is_swarm
 

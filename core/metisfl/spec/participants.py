@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from metisfl.spec import groups
-from metisfl.spec.constraint import Json
+from metisfl.spec.conditions import Json
 
 _COUNTED = ("roundRobin", "powerOfChoice", "custom")
 """Selection types that set the number of participants."""

@@ -11,7 +11,8 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import LABEL_KEY_PATTERN, LabelKey, LabelValue, ObjectName, PodPart, SpecModel
 from metisfl.variables import PREFIX
 

@@ -11,7 +11,8 @@ from pydantic import Field
 from metisfl.spec import groups, participants
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import properties_of, rules_that
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.protocol import LateUpdates, ProtocolType
 from metisfl.spec.transport import CodecName

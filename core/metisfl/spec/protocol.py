@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field
 
+from metisfl.spec.conditions import equals
 from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import DecimalString, PositiveDecimalString, PositiveFraction, SpecModel
-from metisfl.spec.members import Selector, only_for
+from metisfl.spec.members import only_for
 
 
 class ProtocolType(StrEnum):
@@ -195,6 +196,10 @@ class ProtocolSpec(SpecModel):
         return self.asynchronous or AsynchronousSpec()
 
 
+ASYNCHRONOUS = equals("protocol.type", ProtocolType.ASYNCHRONOUS)
+SEMI_SYNCHRONOUS = equals("protocol.type", ProtocolType.SEMI_SYNCHRONOUS)
+LATE_UPDATES = equals("protocol.synchronous.lateUpdates", LateUpdates.NEXT_ROUND)
+
 _MEMBERS = {
     "synchronous": ProtocolType.SYNCHRONOUS,
     "semiSynchronous": ProtocolType.SEMI_SYNCHRONOUS,
@@ -202,7 +207,6 @@ _MEMBERS = {
 }
 
 
-_STALENESS_TYPE = Selector(default=StalenessType.POLYNOMIAL)
 _STALENESS_MEMBERS = {
     "exponent": StalenessType.POLYNOMIAL,
     "a": StalenessType.HINGE,
@@ -217,10 +221,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     *(
         only_for(
-            ("spec", "protocol", "asynchronous", "staleness"),
-            {member: type_},
-            f"{member} is for type {type_} only",
-            selector=_STALENESS_TYPE,
+            ("spec", "protocol", "asynchronous", "staleness"), {member: type_}, f"{member} is for type {type_} only"
         )
         for member, type_ in _STALENESS_MEMBERS.items()
     ),

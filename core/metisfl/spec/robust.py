@@ -8,8 +8,10 @@ from pydantic import Field
 
 from metisfl.spec import participants
 from metisfl.spec.aggregation_rules import PROPERTIES, properties_of, rules_that
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json, equals, one_of
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import DecimalBelowHalf, PositiveDecimalString, SpecModel
+from metisfl.spec.server_optimizer import PLAIN_STEP
 
 _Byzantine = Annotated[int, Field(ge=0, le=10_000)]
 _Iterations = Annotated[int, Field(ge=1, le=1000)]
@@ -97,15 +99,6 @@ def _participants_suffice(spec: Json) -> bool:
     return needed == 1 or participants.suffice(spec, needed)
 
 
-def _no_optimizer_for_robust_rules(aggregation: Json) -> bool:
-    optimizer = aggregation.get("serverOptimizer", {}).get("type", "None")
-    return not properties_of(aggregation).robust or (optimizer == "None" and "clipNorm" not in aggregation)
-
-
-def _no_batch_weights(aggregation: Json) -> bool:
-    return properties_of(aggregation).weighted or aggregation.get("weighting") != "CompletedBatches"
-
-
 def _learners_needed() -> str:
     """`Krum and MultiKrum need 2·byzantine + 3 learners in each round, and Bulyan 4·byzantine + 3`."""
     by_factor: dict[int, list[str]] = {}
@@ -123,20 +116,18 @@ _NEEDED = "".join(
     for rule, (member, factor) in _PER_ATTACKER.items()
 )
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec", "aggregation"),
-        message="serverOptimizer and clipNorm are for rules that use the mean of all updates, and not for "
+    require(
+        one_of("rule", _ROBUST).implies(PLAIN_STEP),
+        "serverOptimizer and clipNorm are for rules that use the mean of all updates, and not for "
         + ", ".join(_ROBUST),
-        holds=_no_optimizer_for_robust_rules,
-        cel=f"!(self.rule in {list(_ROBUST)!r}) || (self.serverOptimizer.type == 'None' && !has(self.clipNorm))",
+        ("spec", "aggregation"),
     ),
-    Constraint(
-        path=("spec", "aggregation"),
-        message="weighting CompletedBatches is not allowed for "
+    require(
+        ~(one_of("rule", _UNWEIGHTED) & equals("weighting", "CompletedBatches")),
+        "weighting CompletedBatches is not allowed for "
         + ", ".join(_UNWEIGHTED)
         + ": these rules give all updates the same weight, because attackers could claim any weight",
-        holds=_no_batch_weights,
-        cel=f"!(self.rule in {list(_UNWEIGHTED)!r}) || self.weighting != 'CompletedBatches'",
+        ("spec", "aggregation"),
     ),
     Constraint(
         path=("spec",),

@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import ObjectName, SpecModel
-from metisfl.spec.members import Selector, only_for
+from metisfl.spec.members import only_for
 from metisfl.tls.names import server_name
 
 LEARNER_ID_PATTERN = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?-[0-9]{1,5}$"
@@ -136,14 +137,14 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         ("spec", "security", "tls"),
         {"certManager": TlsMode.CERT_MANAGER, "secret": TlsMode.SECRET},
         "certManager is required for mode CertManager, secret for mode Secret; they are not allowed for other modes",
-        selector=Selector("mode"),
+        selector="mode",
         required=True,
     ),
     only_for(
         ("spec", "security", "tls"),
         {"serverName": (TlsMode.AUTO, TlsMode.CERT_MANAGER)},
         "serverName is for modes Auto and CertManager; for mode Secret it is secret.serverName",
-        selector=Selector("mode"),
+        selector="mode",
     ),
     Constraint(
         path=("spec", "security"),

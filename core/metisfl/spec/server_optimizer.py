@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from metisfl.spec.conditions import equals, has
 from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import DecimalBelowOne, PositiveDecimalString, SpecModel
 from metisfl.spec.members import only_for
@@ -77,6 +78,10 @@ _TAKERS = {
 }
 """Which types each parameter is for."""
 
+
+NO_OPTIMIZER = equals("aggregation.serverOptimizer.type", ServerOptimizerType.NONE)
+PLAIN_STEP = equals("serverOptimizer.type", ServerOptimizerType.NONE) & ~has("clipNorm")
+"""A condition on `spec.aggregation`: the rule's result is the next model."""
 
 CONSTRAINTS: tuple[Constraint, ...] = tuple(
     only_for(

@@ -9,7 +9,8 @@ from pydantic import Field, TypeAdapter
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.privacy import NOT_CKKS, is_ckks
 from metisfl.spec.table import TableSpec
 from metisfl.spec.topology import NOT_SWARM, is_swarm

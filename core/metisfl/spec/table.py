@@ -10,7 +10,8 @@ from typing import Annotated, Self
 
 from pydantic import Field, StringConstraints, model_validator
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json, equals, has, one_of, twins
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import SignedDecimalString, SpecModel
 
 MAX_COLUMNS = 500
@@ -178,13 +179,10 @@ def _has_bounds(table: Json) -> bool:
     return all("min" in column and "max" in column for column in numbers)
 
 
-def _has_exact_statistics(spec: Json) -> bool:
-    return "table" in spec and spec["table"]["statistics"] not in (StatisticsMode.DISABLED, StatisticsMode.PRIVATE)
-
-
-_HAS_BOUNDS = (
+_HAS_BOUNDS = twins(
+    _has_bounds,
     "self.columns.all(c, has(c.values) || (has(self.target) && c.name == self.target) || "
-    "(has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)))"
+    "(has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)))",
 )
 
 CONSTRAINTS: tuple[Constraint, ...] = (
@@ -210,30 +208,26 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "self.columns.exists(c, c.name == self.target && !has(c.values)) && "
         "self.columns.exists(c, c.name == self.event && (!has(c.values) || size(c.values) == 2)))",
     ),
-    Constraint(
-        path=("spec", "table"),
-        message="scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None",
-        holds=lambda table: table["scaling"] != Scaling.STANDARD or table["statistics"] != StatisticsMode.DISABLED,
-        cel="self.scaling != 'Standard' || self.statistics != 'Disabled'",
+    require(
+        ~(equals("scaling", Scaling.STANDARD) & equals("statistics", StatisticsMode.DISABLED)),
+        "scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None",
+        ("spec", "table"),
     ),
-    Constraint(
-        path=("spec",),
-        message="privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and "
+    require(
+        (has("privacy.differentialPrivacy") & has("table")).implies(
+            one_of("table.statistics", (StatisticsMode.DISABLED, StatisticsMode.PRIVATE))
+        ),
+        "privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and "
         "have no noise; declare min and max, and set it to Private",
-        holds=lambda spec: "differentialPrivacy" not in spec.get("privacy", {}) or not _has_exact_statistics(spec),
-        cel="!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.table) || "
-        "self.table.statistics in ['Disabled', 'Private']",
     ),
-    Constraint(
-        path=("spec", "table"),
-        message="scaling Range requires min and max for every column of type Number, except the target",
-        holds=lambda table: table["scaling"] != Scaling.RANGE or _has_bounds(table),
-        cel=f"self.scaling != 'Range' || {_HAS_BOUNDS}",
+    require(
+        equals("scaling", Scaling.RANGE).implies(_HAS_BOUNDS),
+        "scaling Range requires min and max for every column of type Number, except the target",
+        ("spec", "table"),
     ),
-    Constraint(
-        path=("spec", "table"),
-        message="statistics Private requires min and max for every column of type Number, except the target",
-        holds=lambda table: table["statistics"] != StatisticsMode.PRIVATE or _has_bounds(table),
-        cel=f"self.statistics != 'Private' || {_HAS_BOUNDS}",
+    require(
+        equals("statistics", StatisticsMode.PRIVATE).implies(_HAS_BOUNDS),
+        "statistics Private requires min and max for every column of type Number, except the target",
+        ("spec", "table"),
     ),
 )

@@ -7,7 +7,8 @@ from typing import Annotated
 
 from pydantic import Field
 
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import DecimalString, MetricName, SignedDecimalString, SpecModel
 
 _Versions = Annotated[int, Field(ge=1, le=10_000)]
@@ -86,15 +87,12 @@ class TerminationSpec(SpecModel):
     open is then abandoned. By default, the federation waits for learners without a time limit."""
 
 
-def _exactly_one_bound(target: Json) -> bool:
-    return ("atLeast" in target) != ("atMost" in target)
-
+ENDS_BY_METRIC = has("termination.targetMetric") | has("termination.plateau")
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec", "termination", "targetMetric"),
-        message="set exactly one of atLeast and atMost",
-        holds=_exactly_one_bound,
-        cel="has(self.atLeast) != has(self.atMost)",
+    require(
+        has("atLeast").exactly_if(~has("atMost")),
+        "set exactly one of atLeast and atMost",
+        ("spec", "termination", "targetMetric"),
     ),
 )

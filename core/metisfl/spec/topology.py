@@ -10,7 +10,8 @@ from pydantic import Field
 
 from metisfl.spec import groups
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import Json
+from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import GroupName, SpecModel
 from metisfl.spec.protocol import LateUpdates, ProtocolType
 from metisfl.spec.server_optimizer import ServerOptimizerType

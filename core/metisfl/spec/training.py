@@ -7,7 +7,8 @@ from typing import Annotated
 from pydantic import Field
 
 from metisfl.spec.best import BestSpec
-from metisfl.spec.constraint import Constraint, Json
+from metisfl.spec.conditions import equals, has
+from metisfl.spec.constraint import Constraint, require
 from metisfl.spec.fields import DecimalString, SpecModel
 
 
@@ -53,15 +54,8 @@ class EvaluationSpec(SpecModel):
     best: BestSpec | None = None
 
 
-def _epochs_or_steps(training: Json) -> bool:
-    return "epochs" not in training or "steps" not in training
-
+LOCAL_BASELINE = equals("evaluation.localBaseline", True)
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec", "training"),
-        message="set epochs or steps, not both",
-        holds=_epochs_or_steps,
-        cel="!has(self.epochs) || !has(self.steps)",
-    ),
+    require(~(has("epochs") & has("steps")), "set epochs or steps, not both", ("spec", "training")),
 )

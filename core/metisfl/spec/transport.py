@@ -7,9 +7,10 @@ from typing import Annotated
 
 from pydantic import Field
 
+from metisfl.spec.conditions import equals
 from metisfl.spec.constraint import Constraint
 from metisfl.spec.fields import PositiveFraction, SpecModel
-from metisfl.spec.members import Selector, only_for
+from metisfl.spec.members import only_for
 
 
 class CodecName(StrEnum):
@@ -67,9 +68,9 @@ class TransportSpec(SpecModel):
         return self.top_k or TopKSpec()
 
 
+FLOAT32 = equals("transport.codec", CodecName.FLOAT32)
+
 CONSTRAINTS: tuple[Constraint, ...] = (
-    only_for(
-        ("spec", "transport"), {"topK": CodecName.TOPK}, "topK is for codec TopK only", selector=Selector("codec")
-    ),
+    only_for(("spec", "transport"), {"topK": CodecName.TOPK}, "topK is for codec TopK only", selector="codec"),
     only_for(("spec", "transport", "compression"), {"level": CompressionType.ZSTD}, "level is for type Zstd only"),
 )

@@ -1,0 +1,141 @@
+"""Conditions on a spec that are written once, and yield both a Python predicate and CEL for the API server.
+
+A condition names a field by its dotted path below the object that it judges. A field that is not set has the default of
+its model. If it has none, or if an optional object above it is not set, every test of the field is false. So
+`~equals("protocol.synchronous.lateUpdates", "NextRound")` holds without `synchronous`, unlike `equals(…, "Drop")`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NoReturn, get_args
+
+from pydantic import BaseModel
+from pydantic_core import to_jsonable_python
+
+Json = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Place:
+    """A field, as CEL, the CRD's schema and the models know it."""
+
+    name: str
+    schema: Json
+    annotation: Any
+    default: Any = None
+    """The model's default as JSON. The API server does not add all defaults (`metisfl.spec.structural`)."""
+    may_be_absent: bool = False
+    """Whether the field can be missing from its parent after the API server has added its defaults."""
+
+    def child(self, key: str) -> Place:
+        """The field `key` of this object. Raises KeyError if there is none."""
+        schema = self.schema["properties"][key]
+        model: type[BaseModel] = (*get_args(self.annotation), self.annotation)[0]
+        field = {field.alias or name: field for name, field in model.model_fields.items()}[key]
+        if field.is_required():
+            return Place(f"{self.name}.{key}", schema, field.annotation)
+        default = to_jsonable_python(field.get_default(call_default_factory=True), by_alias=True, exclude_none=True)
+        return Place(f"{self.name}.{key}", schema, field.annotation, default, "default" not in schema)
+
+
+@dataclass(frozen=True)
+class Condition:
+    """Combine conditions with `&`, `|` and `~`."""
+
+    holds: Callable[[Json], bool]
+    """Judges an object as plain JSON, with the defaults of the models."""
+    cel: Callable[[Place], str]
+
+    def __and__(self, other: Condition) -> Condition:
+        return Condition(lambda it: self.holds(it) and other.holds(it), lambda at: _and(self.cel(at), other.cel(at)))
+
+    def __or__(self, other: Condition) -> Condition:
+        return Condition(lambda it: self.holds(it) or other.holds(it), lambda at: f"{self.cel(at)} || {other.cel(at)}")
+
+    def __invert__(self) -> Condition:
+        return Condition(lambda it: not self.holds(it), lambda at: f"!{_operand(self.cel(at))}")
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("combine conditions with &, | and ~ instead of and, or and not")
+
+    def implies(self, other: Condition) -> Condition:
+        return ~self | other
+
+    def exactly_if(self, other: Condition) -> Condition:
+        return Condition(
+            lambda it: self.holds(it) == other.holds(it),
+            lambda at: f"{_operand(self.cel(at))} == {_operand(other.cel(at))}",
+        )
+
+
+def has(path: str) -> Condition:
+    return _test(path, lambda _: True, lambda _: "true")
+
+
+def equals(path: str, value: str | int | bool) -> Condition:
+    return _test(path, lambda found: found == value, lambda at: f"{at.name} == {_literal(at, value)}")
+
+
+def one_of(path: str, values: Sequence[str]) -> Condition:
+    return _test(path, values.__contains__, lambda at: f"{at.name} in [{', '.join(_literal(at, v) for v in values)}]")
+
+
+def above(path: str, bound: int) -> Condition:
+    """The field is an integer or a decimal string."""
+    return _test(path, lambda found: float(found) > bound, lambda at: f"double({at.name}) > {float(bound)}")
+
+
+def below(path: str, bound: int) -> Condition:
+    """The field is an integer or a decimal string."""
+    return _test(path, lambda found: float(found) < bound, lambda at: f"double({at.name}) < {float(bound)}")
+
+
+def twins(holds: Callable[[Json], bool], cel: str) -> Condition:
+    """A condition that the functions above cannot express, such as one on the items of a list, in both forms."""
+    return Condition(holds, lambda _: _operand(cel))
+
+
+def value_at(document: Any, keys: Iterable[str]) -> Any:
+    """The value below `document`; None if it is not set."""
+    for key in keys:
+        document = None if document is None else document.get(key)
+    return document
+
+
+def _test(path: str, accepts: Callable[[Any], bool], comparison: Callable[[Place], str]) -> Condition:
+    """`accepts` and `comparison` are the two forms of a test of a field that is set."""
+    keys = tuple(path.split("."))
+
+    def holds(document: Any, rest: Sequence[str] = keys) -> bool:
+        value = value_at(document, rest)
+        return value is not None and accepts(value)
+
+    def cel(parent: Place, rest: Sequence[str] = keys) -> str:
+        if not rest:
+            return comparison(parent)
+        field = parent.child(rest[0])
+        if_set = cel(field, rest[1:])
+        if not field.may_be_absent:
+            return if_set
+        if holds(field.default, rest[1:]):
+            return f"!has({field.name}) || {if_set}"
+        return _and(f"has({field.name})", if_set)
+
+    return Condition(holds, cel)
+
+
+def _literal(field: Place, value: str | int | bool) -> str:
+    if value not in field.schema.get("enum", [value]):
+        raise ValueError(f"{field.name} never has the value {value}")
+    return repr(str(value)) if isinstance(value, str) else json.dumps(value)
+
+
+def _and(*operands: str) -> str:
+    return " && ".join(f"({cel})" if " || " in cel else cel for cel in operands if cel != "true") or "true"
+
+
+def _operand(cel: str) -> str:
+    return f"({cel})" if " " in cel else cel
