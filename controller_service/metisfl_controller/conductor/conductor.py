@@ -254,7 +254,7 @@ class Conductor:
             await self.sums.start()
         if self.committed.layout is None and self.analyses is None:
             # Most models are float32, so their kernels are compiled while the learners connect.
-            if not self.federation.spec.evaluates_only:
+            if self.federation.spec.kind.facts.has_rounds:
                 self._background.start(self._compile(usual_kernels(self.federation.spec)))
             if self._open_given_model is not None and self.committed.outcome is None:
                 self._given_model = self._background.start(self._fetch_given_model(self._open_given_model()))

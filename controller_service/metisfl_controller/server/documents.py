@@ -80,7 +80,7 @@ def federation_document(
         message=message,
         current_round=machine.round.number if machine.round else committed_rounds,
         protocol=spec.protocol.type,
-        max_rounds=0 if spec.parent or spec.analyses or spec.evaluates_only else spec.termination.max_rounds,
+        max_rounds=spec.termination.max_rounds if spec.kind.facts.has_rounds and not spec.parent else 0,
         committed_rounds=committed_rounds,
         round=_round_progress(machine.round, conductor) if machine.round else None,
         learners=_learners(conductor, learners),

@@ -235,7 +235,9 @@ class FederationDocument(_Document):
         default=0, description="Number of the last committed round, plus one while a round is open"
     )
     protocol: str = Field(default="Synchronous", description="Value of spec.protocol.type")
-    max_rounds: int = Field(description="Value of spec.termination.maxRounds; 0 for the group of an aggregator")
+    max_rounds: int = Field(
+        description="Value of spec.termination.maxRounds; 0 without rounds, and for an aggregator's group"
+    )
     committed_rounds: int = Field(default=0, description="Number of committed rounds")
     round: RoundProgress | None = Field(default=None, description="The current round, if one is open")
     learners: list[LearnerDocument] = Field(default=[], description="Learners that train")

@@ -92,14 +92,13 @@ def _listed(submission: Submission) -> Submission:
 
 
 def _next_step(applied: dict[str, Any], watches: bool) -> str:
-    from metisfl.cluster.formatting import holds
+    from metisfl.cluster.formatting import has_rounds, holds
 
     name = f"{applied['metadata']['name']} -n {applied['metadata']['namespace']}"
     if holds(applied, "Failed"):
         return f"it has failed before; continue it with: metisfl retry {name}\n"
     if holds(applied, "Complete"):
-        return (
-            "it was complete, and only continues if termination now allows more rounds; to train from the beginning, "
-            f"first run: kubectl delete mfed {name}\n"
-        )
+        more = ", and only continues if termination now allows more rounds; to train from the beginning"
+        advice = more if has_rounds(applied) else "; to repeat it"
+        return f"it was complete{advice}, first run: kubectl delete mfed {name}\n"
     return "" if watches else f"follow it with: metisfl watch {name}\n"

@@ -9,6 +9,7 @@ from typing import Any
 from metisfl.display.columns import in_columns
 from metisfl.display.formatting import duration
 from metisfl.federation.groups import group_name
+from metisfl.spec.kinds import kind_of
 
 Json = Mapping[str, Any]
 
@@ -111,7 +112,16 @@ def _groups(federation: Json) -> Iterator[str]:
             yield " to ".join(names[: 1 + min(last, 1)])
 
 
+def has_rounds(federation: Json) -> bool:
+    spec = federation["spec"]
+    evaluators = {group.get("role") for group in spec.get("learnerGroups", ())} == {"Evaluator"}
+    kind = kind_of(spec.get("analyses"), spec.get("table", {}).get("statistics"), evaluates_only=evaluators)
+    return kind.facts.has_rounds
+
+
 def rounds(federation: Json) -> str:
+    if not has_rounds(federation):
+        return ""
     done = federation.get("status", {}).get("currentRound", 0)
     if "parent" in federation["spec"]:
         return str(done)

@@ -84,10 +84,8 @@ def goal(federation: Federation) -> str:
     termination, parent = federation.spec.termination, federation.spec.parent
     if parent is not None:
         return f"until federation {parent.federation} ends"
-    if analyses := federation.spec.analyses:
-        return f"analyses {', '.join(entry.name for entry in analyses)}"
-    if federation.spec.evaluates_only:
-        return "evaluates the initial model"
+    if not (facts := federation.spec.kind.facts).has_rounds:
+        return facts.goal.format(analyses=", ".join(entry.name for entry in federation.spec.analyses or ()))
     parts = [f"at most {plural(termination.max_rounds, federation.spec.protocol.type.unit)}"]
     if termination.max_duration_seconds is not None:
         parts.append(f"at most {duration(timedelta(seconds=termination.max_duration_seconds))}")
@@ -122,7 +120,7 @@ def shape(federation: Federation, simulated_clients: int | None = None) -> str:
     parts = [f"{learners} in {groups}"]
     if spec.awaited_evaluators:
         parts.append(plural(spec.awaited_evaluators, "evaluator"))
-    if not spec.analyses:
+    if spec.kind.facts.has_rounds:
         parts += [spec.protocol.type.value, spec.aggregation.rule.value]
     if label := spec.scheme.facts.label:
         parts.append(label)

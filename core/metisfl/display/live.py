@@ -121,7 +121,7 @@ def _header(federation: Federation) -> Text:
 def _rounds(snapshot: Snapshot, federation: Federation, width: int) -> RenderableType:
     """The bar with the times beside it, or below it on a narrow terminal."""
     document, termination = snapshot.document, federation.spec.termination
-    if federation.spec.analyses or federation.spec.evaluates_only:
+    if not federation.spec.kind.facts.has_rounds:
         return Text(document.message, style="red" if document.state is FederationState.FAILED else "cyan")
     left = time_left(document, snapshot.rounds, termination.max_duration_seconds, snapshot.now)
     style = {FederationState.COMPLETE: "green", FederationState.FAILED: "red"}.get(document.state, "cyan")

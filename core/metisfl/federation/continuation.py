@@ -5,6 +5,7 @@ from __future__ import annotations
 from pydantic.alias_generators import to_camel
 
 from metisfl.api.reasons import RunReason
+from metisfl.spec.kinds import Kind
 from metisfl.spec.termination import TerminationSpec
 
 DURATION_GOES_ON = "termination.maxDurationSeconds also counts the time in suspension, and maxActiveSeconds does not"
@@ -13,7 +14,8 @@ _LIMITS: dict[str, str] = {
     RunReason.MAX_DURATION_REACHED: "max_duration_seconds",
     RunReason.MAX_ACTIVE_TIME_REACHED: "max_active_seconds",
 }
-_FINAL = (RunReason.PRIVACY_BUDGET_SPENT, RunReason.MODEL_EVALUATED, RunReason.ANALYSES_COMPLETE)
+_FINAL = {kind.facts.reason: kind.facts.advice for kind in Kind if not kind.facts.has_rounds}
+_FINAL[RunReason.PRIVACY_BUDGET_SPENT] = "you would need more privacy budget, which is fixed"
 _CRITERIA: dict[str, str] = {RunReason.TARGET_METRIC_REACHED: "target_metric", RunReason.PLATEAU: "plateau"}
 
 
@@ -31,12 +33,8 @@ def continues(reason: str, rounds: int, before: TerminationSpec, after: Terminat
 
 def how_to_continue(reason: str, rounds: int, termination: TerminationSpec) -> str:
     """The edit for which `continues` is true, as advice."""
-    if reason == RunReason.PRIVACY_BUDGET_SPENT:
-        return "you would need more privacy budget, which is fixed"
-    if reason == RunReason.MODEL_EVALUATED:
-        return "create another federation, with the same initialModel"
-    if reason == RunReason.ANALYSES_COMPLETE:
-        return "you would need other analyses, which are fixed"
+    if reason in _FINAL:
+        return _FINAL[reason]
     more_rounds = "raise termination.maxRounds"
     if limit := _LIMITS.get(reason):
         edit = f"raise or remove termination.{to_camel(limit)}"

@@ -54,7 +54,7 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     for entry in terms.analyses or ():
         fields = entry.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"name", "type"})
         yield _row("analysis", ", ".join([f"{entry.name}: {entry.type}", *(f"{k} {v!r}" for k, v in fields.items())]))
-    if terms.has_model:
+    if terms.kind.facts.has_model:
         yield _row(
             "rounds", f"at most {terms.rounds}" + ("" if terms.trains else ", in which this site only evaluates")
         )
@@ -62,8 +62,7 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
             yield _row("training", _training(terms))
         yield _row("result", f"the published model is {'withheld' if terms.withhold_model else 'stored at this site'}")
     else:
-        what = "the results of the analyses" if terms.analyses else "only statistics"
-        yield _row("result", f"{what}, which the coordinator gets; no model is trained")
+        yield _row("result", f"{terms.kind.facts.result}, which the coordinator gets; no model is trained")
     yield _row("connects to", offer.bundle.spec.endpoint)
 
 
@@ -88,7 +87,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
         yield _row("", _PROTECTION[terms.scheme].format(terms.min_contributors))
         yield _row("", _noise(terms))
-    if terms.has_model:
+    if terms.kind.facts.has_model:
         yield from _metrics(terms, dataset)
     yield _row("errors", "type, file and line" + (", and the message" if dataset.share_errors else ", no message"))
 

@@ -17,7 +17,7 @@ def settings_document(federation: Federation) -> SettingsDocument:
         name=federation.metadata.name,
         shape=shape(federation),
         goal=goal(federation),
-        has_rounds=not (federation.spec.evaluates_only or federation.spec.analyses),
+        has_rounds=federation.spec.kind.facts.has_rounds,
         target=TargetDocument(metric=target.name, value=float(bound), source=target.source)
         if target and bound
         else None,

@@ -10,11 +10,12 @@ from metisfl.schemes import Scheme
 from metisfl.spec import Federation, LearnerGroup
 from metisfl.spec.fields import Entrypoint, ObjectName, ParameterKey, ParameterValue, SpecModel
 from metisfl.spec.initial_model import InitialModelSource
+from metisfl.spec.kinds import Kind, kind_of
 from metisfl.spec.noise import noise_of
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.studies import Analyses
-from metisfl.spec.table import StatisticsMode, TableSpec
+from metisfl.spec.table import TableSpec
 from metisfl.spec.training import TrainingSpec
 
 _SPARE_TASKS = 5
@@ -87,14 +88,14 @@ class StudyTerms(SpecModel):
         return self.table is not None and self.table.has_statistics and not (self.evaluator or self.analyses)
 
     @property
-    def has_model(self) -> bool:
-        """False if the study ends with the statistics of its table, or with analyses."""
-        return not self.analyses and (self.table is None or self.table.statistics is not StatisticsMode.ONLY)
+    def kind(self) -> Kind:
+        """The kind for this site. An evaluator is not told whether other sites train."""
+        return kind_of(self.analyses, self.table.statistics if self.table else None, evaluates_only=self.evaluator)
 
     @property
     def trains(self) -> bool:
         """Whether the site sends updates."""
-        return self.has_model and not self.evaluator
+        return self.kind.facts.has_rounds
 
     @property
     def most_trainings(self) -> int:
@@ -103,4 +104,4 @@ class StudyTerms(SpecModel):
 
     @property
     def most_evaluations(self) -> int:
-        return 2 * (self.rounds + 1) + _SPARE_TASKS if self.has_model else 0
+        return 2 * (self.rounds + 1) + _SPARE_TASKS if self.kind.facts.has_model else 0

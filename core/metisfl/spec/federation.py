@@ -23,6 +23,7 @@ from metisfl.spec.controller import ControllerSpec
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
+from metisfl.spec.kinds import Kind, kind_of
 from metisfl.spec.learner import LearnerSpec
 from metisfl.spec.noise import Noise, noise_of
 from metisfl.spec.output import OutputSpec
@@ -117,6 +118,11 @@ class FederationSpec(SpecModel):
         """The user's classes that the controller imports. That of a group only adds up the answers to analyses."""
         parts = (self.aggregation.custom, self.selection.custom)
         return [*(part.entrypoint for part in parts if part), *([] if self.parent else self.custom_analyses)]
+
+    @property
+    def kind(self) -> Kind:
+        statistics = self.table.statistics if self.table else None
+        return kind_of(self.analyses, statistics, evaluates_only=self.evaluates_only)
 
     @property
     def scheme(self) -> Scheme:

@@ -113,9 +113,14 @@ class SubmittedFederation:
             if formatting.holds(found, "Failed"):
                 raise RunError(f"{formatting.main_condition(found)}\nafter fixing this, continue with: retry()")
             if self._earlier_end is not None and found["status"].get("completionTime") == self._earlier_end:
+                more = (
+                    "Raise termination.maxRounds to continue it, or"
+                    if formatting.has_rounds(found)
+                    else "To repeat it,"
+                )
                 warnings.warn(
-                    f"'{self.name}' was complete before this submission and has not trained since, so this is the "
-                    "earlier result. Raise termination.maxRounds to continue it, or delete() it and submit again",
+                    f"'{self.name}' was complete before this submission and has not run since, so this is the "
+                    f"earlier result. {more} delete() it and submit again",
                     stacklevel=2,
                 )
             root = Path(output) if output else new_folder(RUNS, f"{self.name}-{datetime.now():%Y%m%d-%H%M%S}")

@@ -55,7 +55,7 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, environment: Mapping[st
         return
     state = left_of(Link("", str(folder), policy.dataset, limits))
     # How often a site is selected or evaluates depends on the controller, so only what is certain is a conflict.
-    needed = {"trainings": study.trains, "evaluations": study.has_model, "statistics": study.has_statistics}
+    needed = {"trainings": study.trains, "evaluations": study.kind.facts.has_model, "statistics": study.has_statistics}
     needed["sums"] = bool(study.analyses)
     for kind, name in LIMITS.items():
         if needed[kind] and state[kind]["left"] == 0:

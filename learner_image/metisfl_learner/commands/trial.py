@@ -28,7 +28,7 @@ from metisfl_learner.tasks.steps import PaidTraining
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import OutOfBudgetError, own_metrics
-from metisfl_learner.user_code.loading import load_class
+from metisfl_learner.user_code.loading import construct, load_class
 
 
 def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> PreparedLearner:
@@ -39,6 +39,12 @@ def prepare(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     if message := refusal(required_capabilities(spec), announced(learner_class.supports), "learner"):
         raise FatalError(ExitCode.REFUSED, message)
     return execution.prepare(spec.learner.entrypoint, learner_class, local_context(terms, parameters), terms.transport)
+
+
+def read_table(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> None:
+    """Create a learner without asking for its model. Raises EntrypointError."""
+    entrypoint = federation.spec.learner.entrypoint
+    construct(entrypoint, load_class(entrypoint), local_context(terms, parameters))
 
 
 def initial_model(learner: PreparedLearner) -> Buffer:

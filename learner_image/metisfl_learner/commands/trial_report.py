@@ -36,6 +36,10 @@ _ROUNDING = 0.05
 def results(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
     """Lines, each as soon as it is available, because loading and training may take long. Raises ReportedError and
     ExtensionError."""
+    if not federation.spec.kind.facts.has_model:
+        trial.read_table(federation, terms, parameters)
+        yield _row("learner", "starts without an error; this federation trains no model")
+        return
     layout, initial, trained, placement = yield from _first_learner(federation, terms, parameters)
     if federation.spec.noise.facts.secret_participants:
         yield from _privacy_of_learners(federation)

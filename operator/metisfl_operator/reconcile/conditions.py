@@ -155,7 +155,7 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
 def _completed(situation: Situation) -> str:
     """Says why more rounds in the spec have no effect, if there are any."""
     spec, ending = situation.federation.spec, Ending.of(situation.document, situation.previous)
-    if ending is None or spec.parent or spec.analyses or ending.rounds >= spec.termination.max_rounds:
+    if ending is None or spec.parent or not spec.kind.facts.has_model or ending.rounds >= spec.termination.max_rounds:
         return "The federation is complete"
     edit = how_to_continue(ending.reason, ending.rounds, spec.termination)
     return f"The federation is complete ({ending.reason}); to continue it, {edit}"

@@ -154,7 +154,8 @@ async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkey
     async with federation_of(tmp_path, 3, **MASKS) as (start, get):
         await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(identities(3))))
         assert_statistics(await get("statistics"), range(3))
-        assert (await get("federation"))["reason"] == "StatisticsCollected"
+        status = await get("federation")
+        assert (status["reason"], status["maxRounds"]) == ("StatisticsCollected", 0)
     values = [np.frombuffer(message.values, np.uint32) for message in sent if message.values]
     assert len(values) == sum(bool(message.masking.confirmed) for message in sent) == 3 * 4  # sites and questions
     assert all(len(set(words)) >= len(words) - 1 for words in values)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState
+from metisfl.api.reasons import RunReason
 from metisfl.federation.continuation import continues, how_to_continue
 from metisfl.spec import Federation, FederationFile
 from metisfl.spec.termination import TerminationSpec
@@ -32,4 +33,6 @@ class Ending:
         if self.document.state is FederationState.FAILED or federation.spec.parent is not None:
             return None
         reason, rounds, wanted = self.document.reason, self.document.committed_rounds, federation.spec.termination
+        if reason == RunReason.STATISTICS_COLLECTED and federation.spec.kind.facts.has_rounds:
+            reason = ""  # The table of a run without a model may change, so the run can go on to train.
         return None if continues(reason, rounds, self.termination, wanted) else how_to_continue(reason, rounds, wanted)

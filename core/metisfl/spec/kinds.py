@@ -1,0 +1,57 @@
+"""What a federation does, with one row of facts for each kind."""
+
+from collections.abc import Sized
+from dataclasses import dataclass
+from enum import Enum
+
+from metisfl.spec.table import StatisticsMode
+
+
+@dataclass(frozen=True)
+class Facts:
+    has_rounds: bool = False
+    """Learners train in rounds, so `protocol`, `aggregation` and `termination.maxRounds` apply."""
+    has_model: bool = False
+    goal: str = ""
+    """Without rounds: what the federation does, for a summary. It may name the `analyses`."""
+    result: str = ""
+    """Without a model: what the coordinator gets, for an offer."""
+    reason: str = ""
+    """Without rounds: the RunReason with which the federation is complete. No edit of `termination` continues it."""
+    advice: str = ""
+    """What to do instead, after the words "to continue it"."""
+
+
+class Kind(Enum):
+    TRAINING = Facts(has_rounds=True, has_model=True)
+    VALIDATION = Facts(
+        has_model=True,
+        goal="evaluates the initial model",
+        reason="ModelEvaluated",
+        advice="create another federation, with the same initialModel",
+    )
+    STATISTICS = Facts(
+        goal="collects the statistics of the table",
+        result="only statistics",
+        reason="StatisticsCollected",
+        advice="create another federation: this one only collects statistics",
+    )
+    ANALYSES = Facts(
+        goal="analyses {analyses}",
+        result="the results of the analyses",
+        reason="AnalysesComplete",
+        advice="you would need other analyses, which are fixed",
+    )
+
+    @property
+    def facts(self) -> Facts:
+        return self.value
+
+
+def kind_of(analyses: Sized | None, statistics: str | None, *, evaluates_only: bool = False) -> Kind:
+    """From `spec.analyses` and `table.statistics`. The constraints allow only one kind at a time."""
+    if analyses:
+        return Kind.ANALYSES
+    if statistics == StatisticsMode.ONLY:
+        return Kind.STATISTICS
+    return Kind.VALIDATION if evaluates_only else Kind.TRAINING
