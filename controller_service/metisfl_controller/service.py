@@ -47,14 +47,13 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.security.api import TokenGuard, security_routes, token_source
 from metisfl_controller.security.setup import Security
 from metisfl_controller.server.actions import action_routes, possible_actions
-from metisfl_controller.server.analyses import analysis_routes
 from metisfl_controller.server.call_limits import CallLimits
 from metisfl_controller.server.events import Events
 from metisfl_controller.server.requests import request_routes
 from metisfl_controller.server.rest import build_app
 from metisfl_controller.server.servicer import Servicer
-from metisfl_controller.server.statistics import statistics_routes
 from metisfl_controller.server.sums_call import SumsCall
+from metisfl_controller.server.tables import table_routes
 from metisfl_controller.server.upload_call import UploadCall
 from metisfl_controller.settings import Address, Settings
 from metisfl_controller.state.committed import CommittedState
@@ -268,8 +267,7 @@ def _rest_app(conductor: Conductor, security: Security, settings: Settings, even
     app = build_app(conductor, events)
     app.include_router(action_routes(conductor, settings.user_actions))
     app.include_router(security_routes(security))
-    app.include_router(statistics_routes(conductor))
-    app.include_router(analysis_routes(conductor))
+    app.include_router(table_routes(conductor))
     if conductor.federation.spec.parent is not None:
         app.include_router(request_routes(conductor))
     return TokenGuard(app, token_source(settings.api_token_file)) if settings.api_token_file else app

@@ -45,6 +45,7 @@ from metisfl_controller.conductor.tables.analyses import Analyses
 from metisfl_controller.conductor.tables.given_preparation import GivenPreparation
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.statistics import Statistics
+from metisfl_controller.conductor.tables.sums.host import Services
 from metisfl_controller.conductor.task_messages import task_message
 from metisfl_controller.conductor.update_writer import UpdateWriter
 from metisfl_controller.conductor.upload_validation import UploadValidator
@@ -195,17 +196,14 @@ class Conductor:
         self.statistics: Statistics | None = None
         self.given_preparation: GivenPreparation | None = None
         self.analyses: Analyses | None = None
+        services = Services(lambda: self.machine.plan, self.connections, self._background, log)
         if federation.spec.analyses is not None:
-            self.analyses = Analyses(
-                federation.spec, lambda: self.machine.plan, self.connections, self._background, log
-            )
+            self.analyses = Analyses(federation.spec, services)
         elif (table := federation.spec.table) is not None and federation.spec.evaluates_only:
             self.given_preparation = GivenPreparation(table, committed, self._handle)
         elif table is not None:
             private = PrivateStatistics(federation.spec, self.privacy, committed) if table.is_private else None
-            self.statistics = Statistics(
-                table, lambda: self.machine.plan, self.connections, self._background, log, private
-            )
+            self.statistics = Statistics(table, services, private)
 
     @property
     def sums(self) -> Analyses | Statistics | None:
@@ -549,4 +547,4 @@ class Conductor:
         self._log.info("%s: %s", state, message, extra={"reason": command.reason})
         self.connections.send_all(self.handover.stop())
         if self.sums is not None:
-            self.sums.end_calls()
+            self.sums.end()

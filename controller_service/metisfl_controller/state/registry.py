@@ -149,6 +149,16 @@ class Registry:
         """Learners with a lease."""
         return list(self._by_lease.values())
 
+    def absent_from(self, contributors: Set[str]) -> set[str]:
+        """The ids of the other learners that have joined, were refused or are awaited, without evaluators."""
+        known = {*self.learners, *self.refusals}
+        contributed = Counter(each.rpartition("-")[0] for each in contributors)
+        for group, count in self.awaited.items():
+            # In an external group, any learner can be the awaited one.
+            if contributed[group] < count:
+                known |= {f"{group}-{ordinal}" for ordinal in range(count)}
+        return {each for each in known - contributors if each.rpartition("-")[0] not in self.evaluators}
+
     def outdated(self) -> list[Learner]:
         """Learners with a lease that joined with other parameters, or in another role, than their group has now."""
         return [

@@ -15,11 +15,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable as Variable
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.rpc import AGGREGATOR
-from metisfl_learner.aggregator.analyses import GroupAnalyses
 from metisfl_learner.aggregator.group import Group, GroupError, is_complete
 from metisfl_learner.aggregator.group_controller import TIMEOUT_SECONDS, as_file, group_client
 from metisfl_learner.aggregator.requests import evaluation_request, training_request
-from metisfl_learner.aggregator.statistics import pass_statistics
+from metisfl_learner.aggregator.sums import GroupAnalyses, pass_statistics
 from metisfl_learner.learner import (
     Capability,
     Evaluation,

@@ -1,16 +1,20 @@
-"""A site's rules for `spec.analyses` and for their questions (`metisfl.analyses.sums`), without I/O."""
+"""A site's rules for `spec.analyses` and for their questions (`metisfl.analyses.sums`)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from decimal import Decimal
 
-from metisfl.analyses.sums import Sizes, Step
+from metisfl.analyses.sums import Sizes, Step, read_asked
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
+from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.terms import Terms
 
@@ -52,16 +56,36 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
         )
 
 
-def check_step(step: Step, policy: PolicySpec) -> None:
+@dataclass(frozen=True)
+class AnalysesGate:
+    """The gate's part for the sums of accepted analyses. See `Gate.begin_sums`."""
+
+    policy: PolicySpec | None
+    record: SiteRecord
+    ledger: Ledger
+
+    def begin_answer(self, question: str, rows: int) -> None:
+        asked = read_asked(question)
+        if self.policy is not None:
+            if isinstance(asked, Step):
+                _check_step(asked, self.policy)
+            self.record.count("sums", self.policy.max_sums)
+        step = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
+        self.ledger.analysis(question, rows, **step)
+
+    def release_answer(self, question: str, answer: Summands) -> Summands:
+        """Judge the rows behind it. A site without rows for an analysis adds zeros."""
+        if self.policy is not None:
+            sizes, least = Sizes.of(answer), self.policy.min_examples
+            if sizes.rows < least or 0 < sizes.used < least:
+                raise PolicyError("minExamples", f"an analysis needs at least {least} rows that it can use")
+        return answer
+
+
+def _check_step(step: Step, policy: PolicySpec) -> None:
     """Masks do not hide sums to which the other sites add zeros. Raises PolicyError."""
     if (masks := policy.secure_aggregation) is not None and (step.contributors or 0) < masks.min_contributors:
         raise PolicyError(
             "secureAggregation.minContributors",
             f"analysis {step.analysis} needs {masks.min_contributors} learners that have rows and values for it",
         )
-
-
-def check_sizes(sizes: Sizes, policy: PolicySpec) -> None:
-    """The rows behind an answer. A site without rows for an analysis adds zeros. Raises PolicyError."""
-    if sizes.rows < policy.min_examples or 0 < sizes.used < policy.min_examples:
-        raise PolicyError("minExamples", f"an analysis needs at least {policy.min_examples} rows that it can use")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,10 +13,9 @@ from metisfl.metrics.pooled import AUC, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
-from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.pending_warnings import PendingWarnings, Warn
 from metisfl_learner.privacy.budgets import Budgets, Charge, Steps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
@@ -31,9 +28,9 @@ from metisfl_learner.usage import Usage
 from metisfl_learner.user_code.checks import LearnerError
 
 if TYPE_CHECKING:
-    from metisfl.tables.private_statistics import PrivateQuestion
+    from metisfl_learner.privacy.analyses import AnalysesGate
     from metisfl_learner.privacy.approval import Approval
-    from metisfl_learner.privacy.questions import Questions
+    from metisfl_learner.privacy.questions import Questions, StatisticsGate
 
 
 class Gate:
@@ -72,6 +69,7 @@ class Gate:
         self._share_sums = share_sums
         self._is_external = is_external
         self._terms: Terms | None = None
+        self._questions: Questions | None = None
         self._logged_settings = ""
         self._code_files: dict[Path, str] = {}
 
@@ -121,7 +119,7 @@ class Gate:
 
     def _accept_analyses(self, terms: Terms) -> None:
         if terms.analyses:
-            # Imported only here and below, because other learners start faster without pydantic.
+            # Imported only here, because other learners start faster without pydantic.
             from metisfl_learner.privacy.analyses import check_analyses
 
             policy = None if self._rules is None else self._rules.spec
@@ -165,45 +163,26 @@ class Gate:
 
     # ---- what is asked for
 
-    def begin_statistics(self, terms: Terms, rows: int | None) -> None:
-        """`rows`: the training rows behind them; None while an aggregator does not know them."""
-        _require_noise(terms, terms.private_statistics)
-        if self._approval is not None:
-            self._approval.check_statistics()
-        if self._rules is not None:
-            self._rules.check_statistics(rows)
+    def begin_sums(
+        self, terms: Terms, rows: int | None, log: ContextLogger, warnings: PendingWarnings
+    ) -> AnalysesGate | StatisticsGate:
+        """`rows`: the site's own training rows; None for an aggregator. Returns the part of the gate that each answer
+        passes: `begin_answer` before it is computed, and `release_answer` afterwards. These also raise ValueError."""
+        # Imported only here, because learners without a table start faster without pydantic.
+        from metisfl_learner.privacy.analyses import AnalysesGate
+        from metisfl_learner.privacy.questions import Questions, StatisticsGate
 
-    def begin_answer(self, terms: Terms, question: str, rows: int) -> None:
-        """One question for the statistics, which is answered from so many rows."""
-        self.begin_statistics(terms, rows)
-        _require_noise(terms, _private_question(question) is not None)
-        if self._rules is not None:
-            self._rules.check_table(terms.table, collects=True)
-        if self._questions is not None:
-            self._questions.admit(terms, question, rows)
-        self.ledger.question(question, rows)
-
-    def begin_analysis(self, question: str, rows: int) -> None:
-        """One question of the accepted analyses, for a table of so many rows. Also raises ValueError."""
-        from metisfl.analyses.sums import Step, read_asked
-        from metisfl_learner.privacy.analyses import check_step
-
-        asked = read_asked(question)
-        if self._rules is not None:
-            if isinstance(asked, Step):
-                check_step(asked, self._rules.spec)
-            self.record.count("sums", self._rules.spec.max_sums)
-        step = {"name": asked.analysis, "step": asked.step} if isinstance(asked, Step) else {}
-        self.ledger.analysis(question, rows, **step)
-
-    @cached_property
-    def _questions(self) -> Questions | None:
-        if self._rules is None:
-            return None
-        # Imported only here, because learners without a policy start faster without pydantic.
-        from metisfl_learner.privacy.questions import Questions
-
-        return Questions(self._rules.spec, self.record)
+        policy = None if self._rules is None else self._rules.spec
+        if terms.analyses:
+            return AnalysesGate(policy, self.record, self.ledger)
+        if policy is not None and self._questions is None:
+            self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
+        gate = StatisticsGate(
+            terms, self._rules, self._approval, self._questions, self._budgets, self.ledger, log, warnings, rows is None
+        )
+        if not terms.evaluator:
+            gate.begin(rows)
+        return gate
 
     def begin_initialising(self) -> None:
         """Also raises EncryptionError."""
@@ -285,19 +264,6 @@ class Gate:
         places = [f"{name}, line {line}" for file, line in lines if (name := self._code_files.get(Path(file)))]
         return shareable_text(error, share_text=share_text, place=places[-1] if places and self.budget is None else "")
 
-    def release_analysis(self, answer: Summands) -> None:
-        """Judge the rows behind an answer, which for an aggregator are those of its group. Does not write to disk."""
-        from metisfl.analyses.sums import Sizes
-        from metisfl_learner.privacy.analyses import check_sizes
-
-        if self._rules is not None:
-            check_sizes(Sizes.of(answer), self._rules.spec)
-
-    def release_answer(self, question: str, answer: Summands) -> Summands:
-        """A learner's own answer for the statistics, with noise if they are private. Also raises SumError."""
-        asked = _private_question(question)
-        return answer if asked is None else self._noisy_answers.statistics(asked, answer)
-
     def release_histogram(
         self, model: Buffer, examples: int, histogram: Callable[[], Sequence[int]], warn: Warn
     ) -> list[pb.MetricSums]:
@@ -310,15 +276,11 @@ class Gate:
                 ", or of fewer examples than its minExamples",
             )
             return []
-        if (sums := self._noisy_answers.metrics(model, histogram)) is None:
-            warn("MetricsWithheld", "the privacy budget of the held-out examples is spent; see evaluatedVersions")
-        return [] if sums is None else [sums]
-
-    @property
-    def _noisy_answers(self) -> NoisyAnswers:
         assert self._terms is not None
         assert self._budgets is not None
-        return NoisyAnswers(self._terms, self._budgets, self.ledger)
+        if (sums := NoisyAnswers(self._terms, self._budgets, self.ledger).metrics(model, histogram)) is None:
+            warn("MetricsWithheld", "the privacy budget of the held-out examples is spent; see evaluatedVersions")
+        return [] if sums is None else [sums]
 
     def release_rows(self, task: pb.Task, usage: Usage | None, warn: Warn) -> int:
         """Judge the rows behind an update or a baseline. `usage`: as its training has left it. Returns their number;
@@ -409,23 +371,3 @@ class Gate:
         from metisfl.spec.table import TableSpec
 
         return max(TableSpec.model_validate_json(table).min_count, policy.min_count if policy else 1)
-
-
-def _require_noise(terms: Terms, is_private: bool) -> None:
-    """`is_private`: whether what is asked for has noise. It then lacks the limits of exact statistics."""
-    if terms.differential_privacy is not None and not is_private:
-        raise FatalError(ExitCode.REFUSED, "the federation has differential privacy, and asks for exact statistics")
-    if terms.differential_privacy is None and is_private:
-        raise FatalError(ExitCode.REFUSED, "the federation asks for private statistics, and has no privacy budget")
-
-
-def _private_question(text: str) -> PrivateQuestion | None:
-    """None for any other text."""
-    # Imported only here, because learners without a table start faster without pydantic.
-    from metisfl.tables.private_statistics import PrivateQuestion
-    from metisfl.tables.questions import read_question
-
-    with suppress(ValueError):
-        if isinstance(question := read_question(text), PrivateQuestion):
-            return question
-    return None

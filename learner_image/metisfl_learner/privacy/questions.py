@@ -1,16 +1,26 @@
-"""A site's policy for the questions behind the statistics of a table (`metisfl.tables.questions`)."""
+"""A site's rules for the questions and answers behind the statistics of a table (`metisfl.tables.questions`)."""
 
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import suppress
 from dataclasses import dataclass, field
 
+from metisfl.logs import ContextLogger
 from metisfl.sites.policy import PolicySpec
+from metisfl.spec.table import TableSpec
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
-from metisfl.tables.questions import Presence, Ranges, read_question
+from metisfl.tables.questions import Moments, Presence, Ranges, read_question
+from metisfl.wire.sums import Summands
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.privacy.approval import Approval
+from metisfl_learner.privacy.budgets import Budgets
+from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.terms import Terms
 
 
@@ -56,3 +66,72 @@ class Questions:
                 "secureAggregation.minContributors",
                 f"the statistics of column {few[0]!r} need {masks.min_contributors} learners that have it",
             )
+
+
+@dataclass(frozen=True)
+class StatisticsGate:
+    """The gate's part for the sums of statistics. See `Gate.begin_sums`."""
+
+    terms: Terms
+    rules: Rules | None
+    approval: Approval | None
+    questions: Questions | None
+    budgets: Budgets | None
+    ledger: Ledger
+    log: ContextLogger
+    warnings: PendingWarnings
+    is_aggregator: bool
+    """Its learners have added the noise in their own gates."""
+
+    def begin(self, rows: int | None) -> None:
+        self._require_noise(self.terms.private_statistics)
+        if self.approval is not None:
+            self.approval.check_statistics()
+        if self.rules is not None:
+            self.rules.check_statistics(rows)
+
+    def begin_answer(self, question: str, rows: int) -> None:
+        self.begin(rows)
+        self._require_noise(_is_private(question))
+        if self.rules is not None:
+            self.rules.check_table(self.terms.table, collects=True)
+        if self.questions is not None:
+            self.questions.admit(self.terms, question, rows)
+        self.ledger.question(question, rows)
+
+    def release_answer(self, question: str, answer: Summands) -> Summands:
+        """The answer, with noise if the statistics are private. Also raises SumError."""
+        asked = read_question(question)
+        if isinstance(asked, PrivateQuestion) and not self.is_aggregator:
+            assert self.budgets is not None
+            return NoisyAnswers(self.terms, self.budgets, self.ledger).statistics(asked, answer)
+        if isinstance(asked, Moments):
+            self._warn_of_constant_columns(asked, answer)
+        return answer
+
+    def _require_noise(self, is_private: bool) -> None:
+        """`is_private`: whether what is asked for has noise. It then lacks the limits of exact statistics."""
+        if self.terms.differential_privacy is not None and not is_private:
+            raise FatalError(ExitCode.REFUSED, "the federation has differential privacy, and asks for exact statistics")
+        if self.terms.differential_privacy is None and is_private:
+            raise FatalError(ExitCode.REFUSED, "the federation asks for private statistics, and has no privacy budget")
+
+    def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
+        columns = asked.totals(TableSpec.model_validate_json(self.terms.table), answer).columns
+        if not (constant := {name: column for name, column in columns.items() if column.is_constant}):
+            return
+        message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"
+        self.log.warning(message.format("%s"), ", ".join(map(repr, constant)))
+        # The name of a category would let the controller guess the value of every row, which masks should hide.
+        is_masked = self.terms.secure_aggregation is not None or self.terms.encryption is not None
+        names = dict.fromkeys(
+            "a category" if is_masked and each.categories else repr(name) for name, each in constant.items()
+        )
+        self.warnings.add("ColumnConstant", message.format(", ".join(names)))
+
+
+def _is_private(question: str) -> bool:
+    """False also for a text that is no question."""
+    with suppress(ValueError):
+        return isinstance(read_question(question), PrivateQuestion)
+    return False

@@ -7,7 +7,6 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
-from functools import partial
 from typing import NamedTuple
 
 import grpc
@@ -27,7 +26,7 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.published import ModelOutput
-from metisfl_learner.session.sums import SumsSession, warn_of_constant_columns
+from metisfl_learner.session.sums import SumsSession
 from metisfl_learner.session.task_runner import TaskRunner
 from metisfl_learner.session.task_tracker import Stop
 from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
@@ -198,19 +197,14 @@ class Session:
         """Contribute to the statistics or analyses until they are known. Returns the reason if the federation ends."""
         terms = self._terms
         assert terms is not None
-        if not terms.evaluator and not terms.analyses:
-            self._gate.begin_statistics(terms, contribution.rows)
+        gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings)
         sums = SumsSession(
             None if terms.evaluator else contribution,
             self._gate.protection(terms, 1, self._log, lambda *_, **__: None).for_sums(),
             self._worker,
             self._log,
             self._retries.contact,
-            self._gate.begin_analysis if terms.analyses else partial(self._gate.begin_answer, terms),
-            (lambda _, answer: answer) if terms.analyses else self._gate.release_answer,
-            (lambda _, answer: self._gate.release_analysis(answer))
-            if terms.analyses
-            else partial(warn_of_constant_columns, terms, self._log, warnings),
+            gate,
             WarningSender(warnings, share_text=self._share_errors),
         )
         lease_id = (await self.lease.current()).id

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,32 +13,29 @@ from numpy.typing import NDArray
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl.wire.sums import Summands
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import shareable_text
-from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.tables.contribution import Contribution
 from metisfl_learner.tasks.warnings import WarningSender
-from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.worker import Worker
+
+if TYPE_CHECKING:
+    from metisfl_learner.privacy.analyses import AnalysesGate
+    from metisfl_learner.privacy.questions import StatisticsGate
 
 
 @dataclass(eq=False)
 class SumsSession:
     """`contribution`: None for an evaluator, which only waits. `on_contact`: called for each message that arrives.
-    `begin_answer`: the gate's, called with each question and the number of rows before it is answered.
-    `release_answer`: the gate's, which turns a learner's own answer into what may be sent.
-    `review`: called with each question and its answer, before the reply takes along any new `warnings`."""
+    Each reply takes along any new `warnings`."""
 
     contribution: Contribution | None
     protection: Protection
     worker: Worker
     log: ContextLogger
     on_contact: Callable[[], None]
-    begin_answer: Callable[[str, int], None]
-    release_answer: Callable[[str, Summands], Summands]
-    review: Callable[[str, Summands], None]
+    gate: AnalysesGate | StatisticsGate
     warnings: WarningSender
     _question: str = ""
     _words: NDArray[np.uint32] = field(default_factory=lambda: np.zeros(0, np.uint32))
@@ -77,32 +75,7 @@ class SumsSession:
             raise ValueError("this learner has joined as an evaluator, and sends no statistics")
         if question != self._question:
             rows = await self.worker.run(contribution.count_rows, "computing statistics")
-            await asyncio.to_thread(self.begin_answer, question, rows)
+            await asyncio.to_thread(self.gate.begin_answer, question, rows)
             answer = await self.worker.run(lambda: contribution.answer(question), "computing statistics")
-            if contribution.rows is not None:  # An aggregator's learners have passed theirs through their gates.
-                answer = await asyncio.to_thread(self.release_answer, question, answer)
+            answer = await asyncio.to_thread(self.gate.release_answer, question, answer)
             self._words, self._question = answer.words(), question
-            self.review(question, answer)
-
-
-def warn_of_constant_columns(
-    terms: Terms, log: ContextLogger, warnings: PendingWarnings, question: str, answer: Summands
-) -> None:
-    """Warn of columns that have one value in an answer, which the site's policy has allowed to be sent."""
-    # Imported only here, because learners without a table start faster without pydantic.
-    from metisfl.spec.table import TableSpec
-    from metisfl.tables.questions import Moments, read_question
-
-    if not isinstance(asked := read_question(question), Moments):
-        return
-    columns = asked.totals(TableSpec.model_validate_json(terms.table), answer).columns
-    if not (constant := {name: column for name, column in columns.items() if column.is_constant}):
-        return
-    message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"
-    log.warning(message.format("%s"), ", ".join(map(repr, constant)))
-    # The name of a category would let the controller guess the value of every row, which masks are meant to hide.
-    is_masked = terms.secure_aggregation is not None or terms.encryption is not None
-    names = dict.fromkeys(
-        "a category" if is_masked and each.categories else repr(name) for name, each in constant.items()
-    )
-    warnings.add("ColumnConstant", message.format(", ".join(names)))

@@ -26,7 +26,7 @@ from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.rounds.plan import Plan
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.aggregator.learner import Aggregator
-from metisfl_learner.aggregator.statistics import _GroupContribution
+from metisfl_learner.aggregator.sums import GroupStatistics
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import FatalError
 from metisfl_learner.pending_warnings import PendingWarnings
@@ -395,7 +395,7 @@ def test_an_aggregator_is_one_site_for_the_contributors_of_a_column():
     group.controller.sum.return_value = (
         total_of([Moments().answer(member)] * 3, Moments().shape(table)).words().tobytes()
     )
-    contribution = _GroupContribution(group, table)
+    contribution = GroupStatistics(group, table)
     assert contribution.answer(Presence().to_json()).counts.tolist() == [1, 0, 1]
     totals = Moments().totals(table, contribution.answer(Moments(contributors={"ill": 3}).to_json()))
     assert [(each.count, each.mean) for each in totals.columns.values()] == [(0, None), (0, None), (60, None)]
@@ -403,9 +403,11 @@ def test_an_aggregator_is_one_site_for_the_contributors_of_a_column():
 
 
 def test_a_learner_with_differential_privacy_sends_no_statistics():
-    terms = Mock(differential_privacy=pb.DifferentialPrivacy(epsilon=1), private_statistics=False)
+    terms = Mock(
+        differential_privacy=pb.DifferentialPrivacy(epsilon=1), private_statistics=False, analyses="", evaluator=False
+    )
     with pytest.raises(FatalError, match="asks for exact statistics"):
-        Gate().begin_statistics(terms, 100)
+        Gate().begin_sums(terms, 100, Mock(), PendingWarnings())
 
 
 async def test_a_learner_that_ignores_the_table_is_refused(tmp_path):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Set
 from functools import partial
 from time import monotonic
 
@@ -14,59 +14,42 @@ from metisfl.api.analyses import AnalysesDocument, Problem, ProblemReason
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import sharing_a_table, table_of
-from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
-from metisfl.text import plural
+from metisfl.text import listed, plural
 from metisfl.wire.sums import SumError, Summands
-from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.tables.sums.rounds import Quorum, SumRounds
+from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
+from metisfl_controller.conductor.tables.sums.rounds import Quorum
 from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
-from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
-_SHOWN_NAMES = 10
 _OF_ALL_RESULTS = (ProblemReason.ANALYSES_INCOMPLETE, ProblemReason.ROWS_REPEATED)
 """Warnings of the federation that each result repeats, because results are passed on without the federation."""
 
 
-class Analyses:
+class Analyses(SumsHost[Asked]):
     """The analyses of one federation. In a group, the aggregator asks for each sum, and no code of an analysis runs."""
 
-    def __init__(
-        self,
-        spec: FederationSpec,
-        plan: Callable[[], Plan],
-        connections: Connections,
-        background: Background,
-        log: ContextLogger,
-    ) -> None:
+    _keeps_requested = False  # There may be thousands of steps, and the parent repeats one that has failed.
+
+    def __init__(self, spec: FederationSpec, services: Services) -> None:
         assert spec.analyses is not None
         assert spec.table is not None
+        super().__init__(services)
         self.document = AnalysesDocument({})
         """The results so far. It is replaced when there is another one."""
-        self.rounds = SumRounds(plan, self._joined, self._save, log)
         self._entries, self._table = {entry.name: entry for entry in spec.analyses}, spec.table
         self._census = CensusOf(spec.analyses, spec.table)
         self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
         self._sharing = sharing_a_table(spec)
-        self._plan = plan
-        self._connections = connections
-        self._committed = connections.committed
-        self._stored = connections.committed.store.analyses
-        self._background = background
-        self._log = log
+        self._stored = self._committed.store.analyses
         self._step: Step | None = None
-        self._running: asyncio.Task[None] | None = None
-        self._summing = asyncio.Lock()
-        self._requested: tuple[Asked, asyncio.Task[Summands | SumError]] | None = None
 
     @property
     def has_begun(self) -> bool:
@@ -76,55 +59,28 @@ class Analyses:
     @property
     def progress(self) -> str:
         if not self.has_begun:
-            return f"{len(self.rounds.present)} of at least {self._plan().min_learners} learners have read their tables"
+            return self._attendance
         text = "the analyses have begun"
         if (step := self._step) is not None:
             place = f"{list(self._entries).index(step.analysis) + 1} of {len(self._entries)}"
             text = f"analysis {step.analysis} ({place}), step {step.step}"
-        missing = self._missing
-        return f"{text}; waiting for {_some(missing)}, because all steps need the same learners" if missing else text
+        missing = listed(by_number(self._missing))
+        return f"{text}; waiting for {missing}, because all steps need the same learners" if missing else text
 
     def last_task(self) -> pb.SumTask | None:
-        """What ends a learner's Sums call; None while it has to wait."""
         outcome = self._committed.outcome
         return None if outcome is None else pb.SumTask(end=pb.SumsEnd(stop=stop_message(outcome).reason))
-
-    def end_calls(self) -> None:
-        """Tell the waiting learners of the outcome at once, because a local run stops its controller next."""
-        if self._running is not None:
-            self._running.cancel()  # A user may have stopped the federation.
-        if (task := self.last_task()) is not None:
-            for stream in self.rounds.streams.open.values():
-                stream.outbox.put_nowait(task)
 
     async def start(self) -> None:
         """Continue where an earlier controller has stopped, or begin. Raises StateError."""
         if (census := await self._committed.in_store(lambda: self._stored.resume(self._declaration))) is not None:
             self.rounds.sums[_CENSUS] = census
         self.document = await self._committed.in_store(self._stored.results)
-        if not self._plan().on_request and self._committed.outcome is None:
-            self._running = self._background.start_cancellable(self._run())
+        self._begin(self._run)
 
-    async def requested_total(self, asked: Asked, seconds: float) -> Summands | None:
-        """A group's sum for its aggregator; None if it is not known within this time. Raises SumError."""
-
-        async def total() -> Summands | SumError:
-            try:
-                async with self._summing:
-                    return await (self._take_census() if isinstance(asked, Census) else self._total(asked))
-            except SumError as error:
-                return error
-
-        if self._requested is None or self._requested[0] != asked:
-            self._requested = asked, self._background.start_cancellable(total())
-        task = self._requested[1]
-        await asyncio.wait({task}, timeout=seconds)
-        if not task.done() or task.cancelled():
-            return None
-        self._requested = None
-        if isinstance(found := task.result(), SumError):
-            raise found
-        return found
+    async def _group_total(self, question: Asked) -> Summands:
+        async with self._summing:
+            return await (self._take_census() if isinstance(question, Census) else self._total(question))
 
     async def _run(self) -> None:
         """An analysis that fails does not keep the later ones from running, unless a contributor is missing."""
@@ -196,35 +152,18 @@ class Analyses:
     def _missing(self) -> Set[str]:
         return self.rounds.sums[_CENSUS].contributors - self.rounds.present
 
-    def _joined(self) -> set[str]:
-        return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}
-
     async def _save(self, question: str, stored: StoredSum) -> None:
         if question == _CENSUS:
-            self._warn_of_absent(stored.contributors)
+            self._warn_of_absent(WarningReason.ANALYSES_INCOMPLETE, "analyses", stored.contributors)
             self._warn_of_repeated_rows()
             await self._committed.save_warnings()
             await self._committed.in_store(lambda: self._stored.write_census(self._declaration, stored))
-
-    def _warn_of_absent(self, contributors: Set[str]) -> None:
-        registry = self._connections.registry
-        absent = {*registry.learners, *registry.refusals} - contributors
-        for group, count in registry.awaited.items():
-            # In an external group, any learner can be the awaited one.
-            if sum(each.rpartition("-")[0] == group for each in contributors) < count:
-                absent |= {f"{group}-{ordinal}" for ordinal in range(count)} - contributors
-        if absent:
-            self._committed.warnings.add(
-                WarningReason.ANALYSES_INCOMPLETE,
-                f"the analyses do not include {plural(len(absent), 'learner')}, late, lost or refusing: "
-                f"{_some(absent)}; set selection.minLearners to wait for all",
-            )
 
     def _warn_of_repeated_rows(self) -> None:
         if self._sharing and not self._plan().on_request:
             self._committed.warnings.add(
                 WarningReason.ROWS_REPEATED,
-                f"several learners have the same parameter data (in {', '.join(self._sharing[:_SHOWN_NAMES])}); if "
+                f"several learners have the same parameter data (in {listed(self._sharing)}); if "
                 "that is one file, its rows count several times, so intervals are too narrow and minCount hides too "
                 "little; give each file to one group with one learner",
             )
@@ -238,7 +177,3 @@ class Analyses:
         if named:
             message = f"results must be read with care, and `metisfl results` says why: {'; '.join(named)}"
             self._committed.warnings.add(WarningReason.ANALYSIS_PROBLEM, message)
-
-
-def _some(learners: Set[str]) -> str:
-    return ", ".join(by_number(learners)[:_SHOWN_NAMES])

@@ -12,11 +12,10 @@ from metisfl.differential_privacy.shares import statistics_noise
 from metisfl.spec import FederationSpec
 from metisfl.tables.private_statistics import NoisyMeans, PrivateMeans, TrainingPlan
 from metisfl.tables.questions import Question
+from metisfl.text import listed
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.privacy import PrivacyAccount
 from metisfl_controller.state.committed import CommittedState
-
-_SHOWN_NAMES = 10
 
 
 @dataclass(frozen=True)
@@ -41,7 +40,7 @@ class PrivateStatistics:
             self.committed.warnings.add(
                 WarningReason.STATISTICS_TOO_NOISY,
                 "the noise is larger than the spread of these columns, so their scale is only an upper bound: "
-                f"{', '.join(names[:_SHOWN_NAMES])}; narrower bounds, fewer columns or more rows help",
+                f"{listed(names)}; narrower bounds, fewer columns or more rows help",
             )
         return document
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Set
 from contextlib import suppress
 from dataclasses import replace
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.table import StatisticsMode, TableSpec
 from metisfl.tables.preparation import Preparation
@@ -18,20 +17,17 @@ from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
 from metisfl.tables.questions import Histograms, Moments, Presence, Question
 from metisfl.tables.statistics import statistics_of
-from metisfl.text import plural
+from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
-from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.splits import Splits
+from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import NO_QUORUM, Quorum, SumRounds, UnknownQuestionError
 from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
-from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
 
-_SHOWN_NAMES = 10
 _CONTENTS = {"Moments": "statistics", "Histograms": "histograms and quantiles", "PrivateMeans": "statistics"}
 """The questions that every learner answers, if the federation lets it join."""
 
@@ -39,43 +35,30 @@ _UPGRADED = "Presence among upgraded learners"
 """The name under which that sum is stored."""
 
 
-class Statistics:
+class Statistics(SumsHost[Question]):
     """The table of one federation. In a group, the aggregator asks for the sums and brings the parent's statistics."""
 
-    def __init__(
-        self,
-        table: TableSpec,
-        plan: Callable[[], Plan],
-        connections: Connections,
-        background: Background,
-        log: ContextLogger,
-        private: PrivateStatistics | None = None,
-    ) -> None:
+    _keeps_requested = True  # The aggregator asks for the moments before each answer.
+
+    def __init__(self, table: TableSpec, services: Services, private: PrivateStatistics | None) -> None:
+        super().__init__(services)
         self._private = private
         self.table = table
         self.document: StatisticsDocument | None = None
-        self.rounds = SumRounds(plan, self._joined, self._save, log)
         self._upgraded = SumRounds(
             self._plan_of_upgraded,
             lambda: set(filter(self._is_upgraded, self._joined())),
             lambda _, stored: self._save(_UPGRADED, stored),
-            log,
+            self._log,
             streams=self.rounds.streams,
         )
-        self.splits = Splits(connections.committed, background)
+        self.splits = Splits(self._committed, self._background)
         self._json = ""
         # Exact statistics of an earlier federation must not pass for private ones.
         self._declaration = table.model_dump_json(
             include={"columns", "target", "person", "statistics" if private else "min_count"}, exclude_none=True
         )
-        self._plan = plan
-        self._connections = connections
-        self._committed = connections.committed
-        self._stored = connections.committed.store.statistics
-        self._background = background
-        self._log = log
-        self._summing = asyncio.Lock()
-        self._requested: dict[str, asyncio.Task[Summands | None]] = {}
+        self._stored = self._committed.store.statistics
 
     @property
     def pending(self) -> bool:
@@ -88,20 +71,12 @@ class Statistics:
 
     @property
     def progress(self) -> str:
-        present, needed = len(self.rounds.present), self._plan().min_learners
-        return f"collecting statistics: {present} of at least {needed} learners have read their tables"
+        return f"collecting statistics: {self._attendance}"
 
     def last_task(self) -> pb.SumTask | None:
-        """What ends a learner's Sums call; None while it has to wait."""
         if (outcome := self._committed.outcome) is not None:
             return pb.SumTask(end=pb.SumsEnd(statistics=self._json, stop=stop_message(outcome).reason))
         return pb.SumTask(end=pb.SumsEnd()) if self.for_join or not self.table.has_statistics else None
-
-    def end_calls(self) -> None:
-        """Tell the waiting learners of the outcome at once, because a local run stops its controller next."""
-        if (task := self.last_task()) is not None:
-            for stream in self.rounds.streams.open.values():
-                stream.outbox.put_nowait(task)
 
     async def start(self) -> None:
         """Load those of an earlier controller, or begin to collect them. Raises StateError."""
@@ -111,25 +86,17 @@ class Statistics:
         if _UPGRADED in self.rounds.sums:
             self._upgraded.sums = {Presence().to_json(): self.rounds.sums.pop(_UPGRADED)}
         self._use(StatisticsDocument.model_validate_json(stored) if stored and self.table.has_statistics else None)
-        if not self.pending:
+        if self.pending:
+            self._begin(self._collect)
+        else:
             self._conclude()
-        elif not self._plan().on_request and self._committed.outcome is None:
-            self._background.start_cancellable(self._collect())
 
-    async def requested_total(self, question: Question, seconds: float) -> Summands | None:
-        """A group's sum for its aggregator; None if it is not known within this time. If it fails, the group ends."""
-
-        async def total() -> Summands | None:
-            try:
-                return await self._total(question)
-            except SumError as error:
-                self._fail(error)
-                return None
-
-        if (key := question.to_json()) not in self._requested:
-            self._requested[key] = self._background.start_cancellable(total())
-        done, _ = await asyncio.wait({self._requested[key]}, timeout=seconds)
-        return next((task.result() for task in done if not task.cancelled()), None)
+    async def _group_total(self, question: Question) -> Summands | None:
+        try:
+            return await self._total(question)
+        except SumError as error:
+            self._fail(error)
+            return None
 
     async def _collect(self) -> None:
         table = self.table
@@ -167,8 +134,9 @@ class Statistics:
                 total = await self._sum(question, quorum)
             except UnknownQuestionError:
                 return Summands.zeros(question.shape(self.table))  # The quantiles remain estimates.
-        if what := _CONTENTS.get(question.kind):
-            self._warn_of_absent(what, self.rounds.sums[question.to_json()].contributors)
+        reason = WarningReason.STATISTICS_INCOMPLETE
+        if (what := _CONTENTS.get(question.kind)) and self._committed.warnings.get(reason, "") is None:
+            self._warn_of_absent(reason, what, self.rounds.sums[question.to_json()].contributors)
         await self._committed.save_warnings()
         return total
 
@@ -208,22 +176,6 @@ class Statistics:
             self._log.info("sum of %s from %s", question.kind, plural(len(contributors), "learner"))
         return total
 
-    def _warn_of_absent(self, what: str, contributors: Set[str]) -> None:
-        registry, warnings = self._connections.registry, self._committed.warnings
-        awaited = (f"{group}-{ordinal}" for group, count in registry.awaited.items() for ordinal in range(count))
-        # In an external group, any learner can be the awaited one.
-        known = {*self._joined(), *(awaited if len(contributors) < self._plan().expected_learners else ())}
-        known |= next(iter(self.rounds.sums.values())).contributors
-        absent = [
-            each for each in by_number(known - contributors) if each.rpartition("-")[0] not in registry.evaluators
-        ]
-        if absent and warnings.get(WarningReason.STATISTICS_INCOMPLETE, "") is None:
-            warnings.add(
-                WarningReason.STATISTICS_INCOMPLETE,
-                f"the {what} do not include {plural(len(absent), 'learner')}, late or lost: "
-                f"{', '.join(absent[:_SHOWN_NAMES])}; set selection.minLearners to wait for all",
-            )
-
     def _fail(self, error: Exception) -> None:
         self._connections.handle(m.Concluded(False, RunReason.STATISTICS_FAILED, f"no statistics: {error}"))
 
@@ -262,9 +214,8 @@ class Statistics:
                 f"statistics of {plural(self.document.rows, 'row')} of {plural(self.document.learners, 'learner')}"
             )
             self._connections.handle(m.Concluded(True, RunReason.STATISTICS_COLLECTED, message))
-        elif (task := self.last_task()) is not None:
-            for stream in self.rounds.streams.open.values():
-                stream.outbox.put_nowait(task)
+        else:
+            self._end_calls()
 
     def _warn_of_left_out(self, document: StatisticsDocument) -> None:
         names = [f"'{column.name}'" for column in document.columns if column.learners < document.learners]
@@ -276,11 +227,8 @@ class Statistics:
             self._committed.warnings.add(
                 WarningReason.VALUES_WITHHELD,
                 f"some learners have fewer than table.minCount ({document.min_count}) values in a column, and are not "
-                f"in its statistics: {', '.join(names[:_SHOWN_NAMES])}{rule}",
+                f"in its statistics: {listed(names)}{rule}",
             )
-
-    def _joined(self) -> set[str]:
-        return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}
 
     async def _save(self, question: str, stored: StoredSum) -> None:
         await self._committed.in_store(lambda: self._stored.write_sum(self._declaration, question, stored))

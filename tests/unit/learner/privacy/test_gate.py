@@ -111,7 +111,7 @@ def test_a_learner_of_a_group_checks_the_smallest_count_when_it_is_asked(tmp_pat
     offered = terms(table='{"columns": [{"name": "age"}], "minCount": 1}')
     gate.accept(offered, None)
     with pytest.raises(PolicyError, match=r"table\.minCount"):
-        gate.begin_answer(offered, "{}", 20)
+        gate.begin_sums(offered, 20, None, None).begin_answer("{}", 20)
 
 
 def test_with_differential_privacy_no_baseline_is_trained_or_evaluated(tmp_path):

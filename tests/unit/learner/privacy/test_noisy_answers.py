@@ -55,6 +55,11 @@ def started(folder, offered=None, site=None, **policy):
     return gate
 
 
+def asked(folder, offered=None, site=None):
+    """The gate's part for sums, in a new process."""
+    return started(folder, offered, site).begin_sums(offered or study(), 100, LOG, Mock())
+
+
 def histogram(gate, version, evaluate=lambda: [0] * 32, warn=None):
     return [
         list(each.values)
@@ -67,17 +72,17 @@ def spent(folder):
 
 
 def test_the_same_question_gets_the_same_answer_after_a_restart_and_any_other_is_charged(tmp_path):
-    first = started(tmp_path).release_answer(MEANS.to_json(), EXACT).wide
+    first = asked(tmp_path).release_answer(MEANS.to_json(), EXACT).wide
     before = spent(tmp_path)
     other_rows = Summands((2001, SCALE, 0, 0, 0, 0), EXACT.counts)
-    assert started(tmp_path).release_answer(PrivateMeans().to_json(), other_rows).wide == first
+    assert asked(tmp_path).release_answer(PrivateMeans().to_json(), other_rows).wide == first
     assert spent(tmp_path) == before
     assert first[0] == 2000
     assert all(first[1:])
 
     def ask(centre):
         question = PrivateDeviations(centres={"age": centre}).to_json()
-        return started(tmp_path).release_answer(question, Summands((2000, 0), EXACT.counts))
+        return asked(tmp_path).release_answer(question, Summands((2000, 0), EXACT.counts))
 
     with pytest.raises(SumError, match="privacy budget does not allow"):
         list(map(ask, np.linspace(0, 1, 20)))
@@ -86,10 +91,12 @@ def test_the_same_question_gets_the_same_answer_after_a_restart_and_any_other_is
 
 def test_the_noise_of_each_answer_has_the_deviation_that_was_charged(tmp_path):
     wide = {"columns": [{"name": f"x{index}", "min": "0", "max": "1"} for index in range(400)], "statistics": "Private"}
-    gate = started(tmp_path, study(table=wide, evaluations=4))
-    means = gate.release_answer(MEANS.to_json(), Summands((9, *[0] * 800), EXACT.counts)).wide[1:]
+    offered = study(table=wide, evaluations=4)
+    gate = started(tmp_path, offered)
+    sums = gate.begin_sums(offered, 100, LOG, Mock())
+    means = sums.release_answer(MEANS.to_json(), Summands((9, *[0] * 800), EXACT.counts)).wide[1:]
     question = PrivateDeviations(centres={column["name"]: 0 for column in wide["columns"]})
-    deviations = gate.release_answer(question.to_json(), Summands((9, *[0] * 400), EXACT.counts)).wide[1:]
+    deviations = sums.release_answer(question.to_json(), Summands((9, *[0] * 400), EXACT.counts)).wide[1:]
     counts, variances = np.reshape(histogram(gate, 1, lambda: [0] * 900), (2, -1))
     # A tenth of ε = 3 for two sums, and all of it for four histograms.
     assert np.std(means) / SCALE == pytest.approx(6.68 * 20, rel=0.16)
@@ -106,8 +113,8 @@ def test_the_noise_of_each_answer_has_the_deviation_that_was_charged(tmp_path):
 
 
 def test_statistics_fix_the_order_that_suits_the_training(tmp_path):
-    started(tmp_path).release_answer(MEANS.to_json(), EXACT)
-    started(tmp_path).release_answer(PrivateDeviations(centres={"age": 0}).to_json(), Summands((2000, 0), EXACT.counts))
+    asked(tmp_path).release_answer(MEANS.to_json(), EXACT)
+    asked(tmp_path).release_answer(PrivateDeviations(centres={"age": 0}).to_json(), Summands((2000, 0), EXACT.counts))
     charges = [Budgets(tmp_path).charge(study(), Steps(0.01, 100, left, 10), (), Mock()) for left in range(10, 0, -1)]
     noise = charges[0].noise_multiplier
     assert noise == pytest.approx(Budget(3, 1e-5, statistics_cost(3, 1e-5)).noise_for(0.01, 100, 10, 10), rel=1e-5)
@@ -188,10 +195,10 @@ def test_metrics_that_had_noise_do_not_become_exact(tmp_path, weaker):
 def test_no_exact_question_is_answered_and_no_private_one_without_a_budget(tmp_path):
     for question in (Moments().to_json(), Presence().to_json(), "other"):
         with pytest.raises(FatalError, match="asks for exact statistics"):
-            started(tmp_path).begin_answer(study(), question, 100)
+            asked(tmp_path).begin_answer(question, 100)
     for table in (TABLE, {"columns": COLUMNS}):
         with pytest.raises(FatalError, match="has no privacy budget"):
-            Gate().begin_answer(terms(table=json.dumps(table)), MEANS.to_json(), 100)
+            Gate().begin_sums(terms(table=json.dumps(table)), 100, LOG, Mock()).begin_answer(MEANS.to_json(), 100)
     with pytest.raises(FatalError, match="by their position"):
         started(tmp_path, replace(study(), stable_split=False))
 
@@ -267,12 +274,12 @@ def test_a_site_pays_for_no_statistics_of_a_study_in_which_it_cannot_train(tmp_p
     record = Record(tmp_path, "tumours")
     site = SiteBudget(SiteRecord(record), 5, 1e-5)
     first = started(tmp_path, study(evaluations=1), site)
-    first.release_answer(MEANS.to_json(), EXACT)
+    first.begin_sums(study(evaluations=1), 100, LOG, Mock()).release_answer(MEANS.to_json(), EXACT)
     Budgets(tmp_path, site).charge(study(evaluations=1), Steps(0.01, 1000, 1, 1), (), Mock())
     assert histogram(first, 1)
     before = total(record.budget.read())
     with pytest.raises(PolicyError, match=r"budget is spent, or .* too little for this study with its private metrics"):
-        started(tmp_path / "fold 1", study("second"), site).release_answer(MEANS.to_json(), EXACT)
+        asked(tmp_path / "fold 1", study("second"), site).release_answer(MEANS.to_json(), EXACT)
     assert np.array_equal(total(record.budget.read()), before)
     # Without metrics to pay for, the rest is enough.
-    started(tmp_path / "other", study("third", evaluations=0), site).release_answer(MEANS.to_json(), EXACT)
+    asked(tmp_path / "other", study("third", evaluations=0), site).release_answer(MEANS.to_json(), EXACT)

@@ -13,7 +13,7 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
 
-TERMS = Mock(differential_privacy=None, private_statistics=False)
+TERMS = Mock(differential_privacy=None, private_statistics=False, analyses="")
 
 
 def gate_of(folder, **policy):
@@ -24,19 +24,23 @@ def histograms(centre):
     return Histograms(grids={"n": Grid(centre=centre, width=1)})
 
 
+def ask(gate, question, terms=TERMS, rows=100):
+    gate.begin_sums(terms, rows, Mock(), Mock()).begin_answer(question.to_json(), rows)
+
+
 def collect(gate, terms=TERMS, rows=100):
     for question in (Presence(), Moments(), histograms(0), *(Ranges(ranges={"n": [(0, n)]}) for n in range(1, 7))):
-        gate.begin_answer(terms, question.to_json(), rows)
+        ask(gate, question, terms, rows)
 
 
 @pytest.mark.parametrize(
     "again",
     [
         lambda gate, folder: collect(gate_of(folder, maxStatistics=1)),
-        lambda gate, _: collect(gate, Mock(differential_privacy=None, private_statistics=False)),
+        lambda gate, _: collect(gate, Mock(differential_privacy=None, private_statistics=False, analyses="")),
         lambda gate, _: collect(gate, rows=101),
-        lambda gate, _: gate.begin_answer(TERMS, histograms(1).to_json(), 100),
-        lambda gate, _: gate.begin_answer(TERMS, Ranges(ranges={"n": [(0, 7)]}).to_json(), 100),
+        lambda gate, _: ask(gate, histograms(1)),
+        lambda gate, _: ask(gate, Ranges(ranges={"n": [(0, 7)]})),
     ],
     ids=["process", "terms", "rows", "histogram", "range"],
 )
@@ -51,8 +55,8 @@ def test_one_collection_counts_once_and_anything_more_counts_again(again, tmp_pa
 def test_the_site_judges_the_contributors_of_each_column(tmp_path):
     gate = gate_of(tmp_path, secureAggregation={"minContributors": 4})
     for question in (Presence(), Moments(contributors={"age": 4})):
-        gate.begin_answer(TERMS, question.to_json(), 100)
+        ask(gate, question)
     with pytest.raises(PolicyError, match="column 'marker' need 4 learners"):
-        gate.begin_answer(TERMS, histograms(0).among({"age": 5, "marker": 3}).to_json(), 100)
+        ask(gate, histograms(0).among({"age": 5, "marker": 3}))
     with pytest.raises(PolicyError, match="has not counted the learners that have each column"):
-        gate.begin_answer(TERMS, Moments().to_json(), 100)
+        ask(gate, Moments())

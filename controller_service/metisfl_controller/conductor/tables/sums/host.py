@@ -1,0 +1,115 @@
+"""What statistics and analyses have in common: the learners' Sums calls, and the requests of a group's aggregator."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Set
+from typing import Any, ClassVar, Generic, NamedTuple, TypeVar
+
+from metisfl.analyses.sums import Asked
+from metisfl.api.warnings import WarningReason
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.tables.questions import Question
+from metisfl.text import listed, plural
+from metisfl.wire.sums import SumError, Summands
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.tables.sums.rounds import SumRounds
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.state.statistics import StoredSum
+
+Q = TypeVar("Q", bound=Question | Asked)
+
+
+class Services(NamedTuple):
+    """What the conductor provides for the sums."""
+
+    plan: Callable[[], Plan]
+    connections: Connections
+    background: Background
+    log: ContextLogger
+
+
+class SumsHost(ABC, Generic[Q]):
+    """Hosts the sums of one federation. A subclass chooses the questions, and decides which totals may be opened."""
+
+    _keeps_requested: ClassVar[bool]
+    """Whether a group keeps a total after its aggregator has fetched it."""
+
+    def __init__(self, services: Services) -> None:
+        self._plan, self._connections, self._background, self._log = services
+        self._committed = self._connections.committed
+        self.rounds = SumRounds(self._plan, self._joined, self._save, self._log)
+        self._summing = asyncio.Lock()
+        self._asking: asyncio.Task[None] | None = None
+        self._requested: dict[str, asyncio.Task[Summands | SumError | None]] = {}
+
+    @abstractmethod
+    def last_task(self) -> pb.SumTask | None:
+        """What ends a learner's Sums call; None while it has to wait."""
+
+    @abstractmethod
+    async def _group_total(self, question: Q) -> Summands | None:
+        """The sum that an aggregator has requested; None if the group ends instead. Raises SumError."""
+
+    @abstractmethod
+    async def _save(self, question: str, stored: StoredSum) -> None:
+        """Store what a restarted controller needs of a sum. Raises StateError."""
+
+    def end(self) -> None:
+        """The federation has ended. Waiting learners are told at once, because a local run stops its controller
+        next."""
+        if self._asking is not None:
+            self._asking.cancel()  # A user may have stopped the federation.
+        self._end_calls()
+
+    async def requested_total(self, question: Q, seconds: float) -> Summands | None:
+        """A group's sum for its aggregator; None if it is not known within this time. Raises SumError."""
+
+        async def total() -> Summands | SumError | None:
+            try:
+                return await self._group_total(question)
+            except SumError as error:
+                return error  # An error of a background task would end the controller.
+
+        if (key := question.to_json()) not in self._requested:
+            self._requested[key] = self._background.start_cancellable(total())
+        task = self._requested[key]
+        await asyncio.wait({task}, timeout=seconds)
+        if not task.done() or task.cancelled():
+            return None
+        if not self._keeps_requested:
+            self._requested.pop(key, None)
+        if isinstance(found := task.result(), SumError):
+            raise found
+        return found
+
+    def _begin(self, ask: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Ask the questions in the background. In a group, the aggregator asks them instead."""
+        if not self._plan().on_request and self._committed.outcome is None:
+            self._asking = self._background.start_cancellable(ask())
+
+    def _end_calls(self) -> None:
+        if (task := self.last_task()) is not None:
+            for stream in self.rounds.streams.open.values():
+                stream.outbox.put_nowait(task)
+
+    @property
+    def _attendance(self) -> str:
+        return f"{len(self.rounds.present)} of at least {self._plan().min_learners} learners have read their tables"
+
+    def _joined(self) -> set[str]:
+        return {learner.id for learner in self._connections.registry.present() if not learner.evaluator}
+
+    def _warn_of_absent(self, reason: WarningReason, what: str, contributors: Set[str]) -> None:
+        # After a restart, the registry lacks contributors of earlier sums that have not returned.
+        earlier = {learner for stored in self.rounds.sums.values() for learner in stored.contributors}
+        if absent := by_number(self._connections.registry.absent_from(contributors) | (earlier - contributors)):
+            self._committed.warnings.add(
+                reason,
+                f"the {what} do not include {plural(len(absent), 'learner')}, late, lost or refusing: "
+                f"{listed(absent)}; set selection.minLearners to wait for all",
+            )

@@ -1,0 +1,116 @@
+"""An aggregator's part in statistics and analyses: questions go down to its group, and the group's sums go up."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
+from metisfl.api import FederationState
+from metisfl.api.requests import EndRequest
+from metisfl.spec.studies import read_analyses
+from metisfl.spec.table import TableSpec
+from metisfl.tables.private_statistics import PrivateSize
+from metisfl.tables.questions import Moments, Presence, Question, read_question
+from metisfl.wire.sums import Shape, Summands
+from metisfl_learner.aggregator.group import Group, GroupError
+from metisfl_learner.aggregator.warnings import forward_warnings
+from metisfl_learner.tables.contribution import StatisticsNeeded
+
+T = TypeVar("T")
+
+
+def pass_statistics(group: Group) -> None:
+    """Give the group the federation's statistics, if it has any. Raises StatisticsNeeded and GroupError."""
+    tables = group.context.tables
+    tables.is_used = True
+    if tables.statistics:
+        group.call(lambda: group.controller.replace_statistics(tables.statistics))
+    elif tables.declaration and (table := TableSpec.model_validate_json(tables.declaration)).has_statistics:
+        raise StatisticsNeeded(GroupStatistics(group, table))
+
+
+class _GroupSums:
+    """The base of an aggregator's `Contribution`."""
+
+    rows: None = None
+
+    def __init__(self, group: Group, request_sum: Callable[[str], bytes]) -> None:
+        """`request_sum`: waits some time for the group's answer to a question, and is empty if there is none yet."""
+        self._group = group
+        self._request_sum = request_sum
+
+    def federation_ended(self, reason: str, statistics: str) -> None:
+        controller = self._group.controller
+        if statistics:
+            self._group.call(lambda: controller.replace_statistics(statistics))
+        end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])
+        self._group.call(lambda: controller.end(end))
+
+    def _total(self, question: str, shape: Shape) -> Summands:
+        total = b""
+        while not total:
+            total = self._call(lambda: self._request_sum(question))
+        return Summands.from_bytes(total, shape)
+
+    def _forward_warnings(self) -> None:
+        forward_warnings(self._call(self._group.controller.federation).warnings, self._group.context.warnings)
+
+    def _call(self, request: Callable[[], T]) -> T:
+        """Raises ValueError, with which the parent learns why there is no answer."""
+        try:
+            return self._group.call(request)
+        except GroupError as error:
+            raise ValueError(str(error)) from error
+
+
+class GroupStatistics(_GroupSums):
+    """Implements `Contribution`."""
+
+    def __init__(self, group: Group, table: TableSpec) -> None:
+        super().__init__(group, group.controller.sum)
+        self._table = table
+
+    def count_rows(self) -> int:
+        if self._table.is_private:
+            return self._sum(PrivateSize()).wide[0]
+        return Moments().totals(self._table, self._sum(Moments())).rows
+
+    def answer(self, question: str) -> Summands:
+        """The group keeps its sum of the moments. To the parent, the group is one site that has a column or not."""
+        match asked := read_question(question):
+            case Presence():
+                columns = Moments().totals(self._table, self._sum(Moments())).columns
+                return asked.of(column.count for column in columns.values())
+            case Moments():
+                return asked.part_of(self._table, self._sum(Moments()))
+        return self._sum(asked)
+
+    def _sum(self, question: Question) -> Summands:
+        total = self._total(question.to_json(), question.shape(self._table))
+        self._forward_warnings()
+        return total
+
+
+class GroupAnalyses(_GroupSums):
+    """Implements `Contribution`."""
+
+    def __init__(self, group: Group) -> None:
+        super().__init__(group, group.controller.sum_of_analysis)
+        tables = group.context.tables
+        self._census = CensusOf(read_analyses(tables.analyses), TableSpec.model_validate_json(tables.declaration))
+        self._counted: Summands | None = None
+
+    def count_rows(self) -> int:
+        return Sizes.of(self._group_census()).rows
+
+    def answer(self, question: str) -> Summands:
+        if isinstance(asked := read_asked(question), Census):
+            return self._census.as_one_site(self._group_census())
+        return self._total(question, asked.shape)
+
+    def _group_census(self) -> Summands:
+        if self._counted is None:
+            self._counted = self._total(Census().to_json(), self._census.shape)
+            self._forward_warnings()  # Only here, which saves a request in each step.
+        return self._counted
