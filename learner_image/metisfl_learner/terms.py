@@ -7,12 +7,16 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from types import MappingProxyType
+from typing import TYPE_CHECKING
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.transport import Transport
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import PartitionPlace
+
+if TYPE_CHECKING:
+    from metisfl.spec.table import TableSpec
 
 
 @dataclass(frozen=True)
@@ -88,6 +92,14 @@ class Terms:
         )
 
     @property
+    def table_spec(self) -> TableSpec:
+        """Raises ValueError if there is no table, or if this release cannot read it."""
+        # Imported only here, because learners without a table start faster without pydantic.
+        from metisfl.spec.table import read_table
+
+        return read_table(self.table)
+
+    @property
     def protects_persons(self) -> bool:
         return self.differential_privacy is not None and self.differential_privacy.persons
 
@@ -96,10 +108,9 @@ class Terms:
         """With unit Person: `table.person` in its comparable form, or empty if it is not set. Otherwise None."""
         if not self.protects_persons or not self.table:
             return "" if self.protects_persons else None
-        # Imported only here, because learners without a table start faster without pydantic.
-        from metisfl.spec.table import TableSpec, comparable
+        from metisfl.spec.table import comparable
 
-        return comparable(TableSpec.model_validate_json(self.table).person or "")
+        return comparable(self.table_spec.person or "")
 
     @property
     def private_metrics(self) -> bool:

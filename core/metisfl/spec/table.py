@@ -6,6 +6,7 @@ import unicodedata
 from collections import Counter
 from decimal import Decimal
 from enum import StrEnum
+from functools import lru_cache
 from typing import Annotated, Self
 
 from pydantic import Field, StringConstraints, model_validator
@@ -153,6 +154,12 @@ class TableSpec(SpecModel):
         if (count := sum(len(column.values or ()) for column in self.columns)) > MAX_VALUES_IN_ALL:
             raise ValueError(f"the columns have {count} values in all, and at most {MAX_VALUES_IN_ALL} are allowed")
         return self
+
+
+@lru_cache(maxsize=4)
+def read_table(text: str) -> TableSpec:
+    """`spec.table` from its JSON. A learner needs it for every sum, so it is parsed once. Raises ValueError."""
+    return TableSpec.model_validate_json(text)
 
 
 def _repeated(names: list[str]) -> list[str]:

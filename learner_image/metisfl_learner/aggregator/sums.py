@@ -9,7 +9,7 @@ from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest
 from metisfl.spec.studies import read_analyses
-from metisfl.spec.table import TableSpec
+from metisfl.spec.table import TableSpec, read_table
 from metisfl.tables.private_statistics import PrivateSize
 from metisfl.tables.questions import Moments, Presence, Question, read_question
 from metisfl.wire.sums import Shape, Summands
@@ -26,7 +26,7 @@ def pass_statistics(group: Group) -> None:
     tables.is_used = True
     if tables.statistics:
         group.call(lambda: group.controller.replace_statistics(tables.statistics))
-    elif tables.declaration and (table := TableSpec.model_validate_json(tables.declaration)).has_statistics:
+    elif tables.declaration and (table := read_table(tables.declaration)).has_statistics:
         raise StatisticsNeeded(GroupStatistics(group, table))
 
 
@@ -98,7 +98,7 @@ class GroupAnalyses(_GroupSums):
     def __init__(self, group: Group) -> None:
         super().__init__(group, group.controller.sum_of_analysis)
         tables = group.context.tables
-        self._census = CensusOf(read_analyses(tables.analyses), TableSpec.model_validate_json(tables.declaration))
+        self._census = CensusOf(read_analyses(tables.analyses), read_table(tables.declaration))
         self._counted: Summands | None = None
 
     def count_rows(self) -> int:

@@ -28,7 +28,7 @@ from metisfl.settings import SettingsError
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
-from metisfl.spec.table import TableSpec
+from metisfl.spec.table import TableSpec, read_table
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
@@ -105,7 +105,7 @@ def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> N
     """The group must have the analyses and the table that the aggregator accepts. Raises ValueError."""
     inherited = read_analyses(json.dumps(settings["analyses"]) if "analyses" in settings else "")
     if inherited != read_analyses(response.analyses) or (
-        inherited and TableSpec.model_validate(settings.get("table")) != TableSpec.model_validate_json(response.table)
+        inherited and TableSpec.model_validate(settings.get("table")) != read_table(response.table)
     ):
         raise ValueError("the analyses or their table differ between the aggregator's terms and its group's")
 

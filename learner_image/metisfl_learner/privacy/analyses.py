@@ -10,7 +10,6 @@ from metisfl.analyses.sums import Sizes, Step, read_asked
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.studies import read_analyses
-from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
@@ -26,7 +25,7 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
     `is_external`: the site has chosen its code itself, so the controller must not be able to name more.
     """
     try:
-        analyses, table = read_analyses(terms.analyses), TableSpec.model_validate_json(terms.table)
+        analyses, table = read_analyses(terms.analyses), terms.table_spec
     except ValueError as error:
         message = "the controller has sent analyses that this learner cannot read; use images of the same release"
         raise FatalError(ExitCode.REFUSED, message) from error

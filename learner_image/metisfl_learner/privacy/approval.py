@@ -14,7 +14,6 @@ from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.studies import analyses_json
-from metisfl.spec.table import TableSpec
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.terms import Terms
 
@@ -33,7 +32,7 @@ class Approval:
         # A parameter that is removed can change as much as one that is added.
         for name in sorted({*terms.parameters, *approved.parameters} - {*self.own_parameters}):
             _require(terms.parameters.get(name) == approved.parameters.get(name), f"this value of parameter {name!r}")
-        _require((TableSpec.model_validate_json(terms.table) if terms.table else None) == approved.table, "this table")
+        _require((terms.table_spec if terms.table else None) == approved.table, "this table")
         _require(terms.analyses == analyses_json(approved.analyses), "these analyses")
         if terms.evaluator:
             return

@@ -368,6 +368,6 @@ class Gate:
         if not table:
             return policy.min_count if policy else 1
         # Imported only here, because learners without a table start faster without pydantic.
-        from metisfl.spec.table import TableSpec
+        from metisfl.spec.table import read_table
 
-        return max(TableSpec.model_validate_json(table).min_count, policy.min_count if policy else 1)
+        return max(read_table(table).min_count, policy.min_count if policy else 1)

@@ -45,10 +45,7 @@ class NoisyAnswers:
 
     def statistics(self, question: PrivateQuestion, exact: Summands) -> Summands:
         """Raises SumError if the federation's budget is spent."""
-        # Imported only here, because learners without a table start faster without pydantic.
-        from metisfl.spec.table import TableSpec
-
-        if not (sensitivity := question.sensitivity(TableSpec.model_validate_json(self.terms.table))):
+        if not (sensitivity := question.sensitivity(self.terms.table_spec)):
             return exact
         (units, *values), plan = exact.wide, question.plan
         steps = plan.steps or plan.epochs * -(-max(units, 1) // plan.batch_size)

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
 from metisfl.sites.policy import PolicySpec
-from metisfl.spec.table import TableSpec
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
 from metisfl.tables.questions import Moments, Presence, Ranges, read_question
@@ -117,7 +116,7 @@ class StatisticsGate:
             raise FatalError(ExitCode.REFUSED, "the federation asks for private statistics, and has no privacy budget")
 
     def _warn_of_constant_columns(self, asked: Moments, answer: Summands) -> None:
-        columns = asked.totals(TableSpec.model_validate_json(self.terms.table), answer).columns
+        columns = asked.totals(self.terms.table_spec, answer).columns
         if not (constant := {name: column for name, column in columns.items() if column.is_constant}):
             return
         message = "these columns have one value in all of the site's rows: {}; check whether it stands for missing"

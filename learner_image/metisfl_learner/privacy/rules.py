@@ -77,9 +77,9 @@ class Rules:
         if (allowed := self.spec.table) is None or not declaration:
             return
         # Imported only here, because learners without a policy start faster without pydantic.
-        from metisfl.spec.table import TableSpec, comparable
+        from metisfl.spec.table import comparable, read_table
 
-        table = TableSpec.model_validate_json(declaration)
+        table = read_table(declaration)
         if allowed.person is not None and comparable(table.person or "") != comparable(allowed.person):
             raise PolicyError("table.person", f"the federation must set table.person to {allowed.person!r}")
         if allowed.columns is not None:

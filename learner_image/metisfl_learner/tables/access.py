@@ -83,7 +83,7 @@ class TableAccess:
             raise ValueError("the federation has analyses and trains nothing; join it without your own entrypoint")
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"context.table() {problem}")
-        from metisfl.spec.table import TableSpec
+        from metisfl.spec.table import read_table
         from metisfl.tables.preparation import Preparation
         from metisfl_learner.tables.clipping import read_clipped
         from metisfl_learner.tables.digests import row_digests
@@ -92,7 +92,7 @@ class TableAccess:
         from metisfl_learner.tables.split import Split
         from metisfl_learner.tables.table import Table, report_missing
 
-        self.is_used, spec = True, TableSpec.model_validate_json(self.declaration)
+        self.is_used, spec = True, read_table(self.declaration)
         if spec.is_private and self.by_person and spec.person is None:
             raise ValueError("with unit Person, table.statistics Private requires table.person")
         key = (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
@@ -129,13 +129,13 @@ class TableAccess:
         """Raises StatisticsNeeded with all rows of the file, or else ValueError, ImportError or CodeError."""
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"spec.analyses {problem}")
-        from metisfl.spec.table import TableSpec
+        from metisfl.spec.table import read_table
         from metisfl_learner.tables.analysed_rows import AnalysedRows, digest_file
         from metisfl_learner.tables.digests import row_digests
         from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.split import Split
 
-        spec, key = TableSpec.model_validate_json(self.declaration), (self.declaration, file, options)
+        spec, key = read_table(self.declaration), (self.declaration, file, options)
         identify = partial(row_digests, person=spec.person)
         rows = self.kept[key] = self.kept.get(key) or read_rows(
             file, spec.columns, options, log.info, identify=identify, others=[spec.person]
