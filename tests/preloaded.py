@@ -16,6 +16,9 @@ for name in (
     "metisfl_controller.service",
     "metisfl_learner.aggregator",
     "metisfl_learner.process.run",
+    "metisfl_simulation.cli",
+    "metisfl_simulation.driver.assembly",
+    "metisfl_simulation.workers.runner",
     "tests.combinations.commands",
     "tests.faults.learner",
 ):

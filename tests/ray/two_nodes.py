@@ -18,7 +18,7 @@ def main(folder: Path) -> None:
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "run this in a network namespace of its own"
     from ray.cluster_utils import Cluster
 
-    project, marker = Project(folder), folder / "marker"
+    project, marker = Project(folder, forked=False), folder / "marker"
     options = {"num_cpus": 1, "resources": {"TPU": 0}, "object_store_memory": 100 << 20}
     cluster = Cluster(initialize_head=True, head_node_args=options | {"include_dashboard": False})
     try:

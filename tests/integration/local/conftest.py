@@ -9,9 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.local.runs import FAKES, FEDERATION, REAL_FEDERATION, Starter
-from tests.kernels import compile_once
-
-compile_once()
 
 
 @pytest.fixture
@@ -26,6 +23,6 @@ def start(tmp_path: Path) -> Iterator[Starter]:
 def start_real(tmp_path: Path) -> Iterator[Starter]:
     """Runs of a small NumPy learner, which lies beside its federation.yaml as users have it."""
     shutil.copy(Path(__file__).parent / "line_learner.py", tmp_path)
-    starter = Starter(tmp_path, REAL_FEDERATION, "")
+    starter = Starter(tmp_path, REAL_FEDERATION, "", forked=True)
     yield starter
     starter.end()

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.api.changes import ChangesDocument
+from tests import commands
 from tests.waiting import eventually
 
 FAKES = Path(__file__).parent / "fakes"
@@ -82,12 +83,18 @@ def standard_outputs() -> Iterator[tuple[int, Path]]:
 class Run:
     """One `metisfl run` and the folder it writes to."""
 
-    process: subprocess.Popen[str]
+    process: subprocess.Popen[str] | commands.Command
     output: Path
+    streams: tuple[Path, ...] = ()
+    """The files of standard output and standard error, unless they are pipes."""
 
     def finish(self, seconds: float = 60.0) -> tuple[int, str, str]:
         """Exit status, standard output and standard error."""
-        out, err = self.process.communicate(timeout=seconds)
+        if self.streams:
+            self.process.wait(seconds)
+            out, err = (file.read_text() for file in self.streams)
+        else:
+            out, err = self.process.communicate(timeout=seconds)
         return self.process.returncode, out, err
 
     def pids(self) -> dict[str, list[int]]:
@@ -110,9 +117,10 @@ class Run:
 
 
 class Starter:
-    """Starts runs in a folder; ends those that a failed test leaves behind."""
+    """Starts runs in a folder; ends those that a failed test leaves behind. `forked`: see `tests.commands`."""
 
-    def __init__(self, folder: Path, federation: str, python_path: str) -> None:
+    def __init__(self, folder: Path, federation: str, python_path: str, *, forked: bool = False) -> None:
+        self.forked = forked
         self.folder = folder
         self.file = folder / "federation.yaml"
         self.file.write_text(federation)
@@ -122,6 +130,7 @@ class Starter:
     def __call__(
         self, *options: str, plan: dict[str, Any] | None = None, output: str = "out", encoding: str = "utf-8"
     ) -> Run:
+        arguments = ["run", str(self.file), "--output", output, *options]
         environment = os.environ | {
             "PYTHONPATH": self.python_path,
             "FAKE_PLAN": json.dumps(plan or {}),
@@ -129,8 +138,14 @@ class Starter:
             "PYTHONIOENCODING": encoding,
         }
         environment.pop("OMP_NUM_THREADS", None)
+        # An interpreter reads its path and its encoding when it starts.
+        if self.forked and not self.python_path and encoding == "utf-8":
+            streams = tuple(self.folder / f"{name}-{len(self.runs)}" for name in ("stdout", "stderr"))
+            process = commands.start(arguments, self.folder, *streams, environment=environment)
+            self.runs.append(Run(process, self.folder / output, streams))
+            return self.runs[-1]
         process = subprocess.Popen(
-            [sys.executable, "-m", "metisfl", "run", str(self.file), "--output", output, *options],
+            [sys.executable, "-m", "metisfl", *arguments],
             cwd=self.folder,
             env=environment,
             stdout=subprocess.PIPE,
@@ -144,7 +159,9 @@ class Starter:
         for run in self.runs:
             if run.process.poll() is None:
                 run.process.kill()
-            if run.process.stdout and not run.process.stdout.closed:
+            if run.streams:
+                run.process.wait()
+            elif not run.process.stdout.closed:
                 run.process.communicate()
 
 

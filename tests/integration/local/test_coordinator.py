@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import socket
-import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -19,6 +16,7 @@ import yaml
 from safetensors.numpy import load_file
 
 from metisfl.code_digest import code_of
+from tests import commands
 
 LEARNER = """\
 import time
@@ -58,16 +56,14 @@ STALE = LEARNER.replace("SCALE = 1.0", "SCALE = 0.01")
 class Study:
     def __init__(self, root: Path) -> None:
         self.root, self.output = root, root / "out"
-        self.processes: list[subprocess.Popen[bytes]] = []
+        self.processes: list[commands.Command] = []
 
-    def _start(self, folder: Path, *arguments: str) -> subprocess.Popen[bytes]:
-        environment = os.environ | {"XDG_STATE_HOME": str(self.root / "xdg"), "no_proxy": "127.0.0.1,localhost"}
-        with (folder / "log").open("a") as log:
-            command = [sys.executable, "-P", "-m", "metisfl", *arguments]
-            self.processes.append(subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log))
+    def _start(self, folder: Path, *arguments: str) -> commands.Command:
+        environment = {"XDG_STATE_HOME": str(self.root / "xdg"), "no_proxy": "127.0.0.1,localhost"}
+        self.processes.append(commands.start(arguments, folder, folder / "log", environment=environment))
         return self.processes[-1]
 
-    def run(self, sites: str, *options: str, code: str = LEARNER, **spec: Any) -> subprocess.Popen[bytes]:
+    def run(self, sites: str, *options: str, code: str = LEARNER, **spec: Any) -> commands.Command:
         (self.root / "learner.py").write_text(code)
         spec["learner"] = {"entrypoint": "learner:Mean", **spec.get("learner", {})}
         groups = [{"name": site, "external": True, "maxLearners": 1} for site in sites]
@@ -80,7 +76,7 @@ class Study:
         assert process.poll() is None, self.log()
         return process
 
-    def join(self, site: str, *options: str, code: str | None = LEARNER) -> subprocess.Popen[bytes]:
+    def join(self, site: str, *options: str, code: str | None = LEARNER) -> commands.Command:
         folder = self.root / site
         folder.mkdir(exist_ok=True)
         if code is not None:

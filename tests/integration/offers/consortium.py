@@ -57,7 +57,8 @@ def sha256(file):
 
 
 class Consortium:
-    """Commands that end at once run in this process, which saves their imports."""
+    """Commands that end at once run in this process, which saves their imports. The others are forked
+    (`tests.commands`), unless they have a prefix."""
 
     def __init__(self, root, names, policy=None, inbox=None):
         self.root, self.names, self.processes, self.serving = root, names, [], {}
@@ -99,13 +100,20 @@ class Consortium:
         return result.output
 
     def start(self, log, *arguments, user="coordinator", prefix=()):
-        with (self.root / f"{log}.log").open("a") as output:
-            command = [*prefix, sys.executable, "-m", "metisfl", *map(str, arguments)]
-            environment = os.environ | self.environment(user)
-            self.processes.append(
-                subprocess.Popen(command, cwd=self.project, env=environment, stdout=output, stderr=output)
-            )
-        return self.processes[-1]
+        file, environment = self.root / f"{log}.log", self.environment(user)
+        if prefix:
+            with file.open("a") as output:
+                command, variables = (
+                    [*prefix, sys.executable, "-m", "metisfl", *map(str, arguments)],
+                    os.environ | environment,
+                )
+                process = subprocess.Popen(command, cwd=self.project, env=variables, stdout=output, stderr=output)
+        else:
+            from tests import commands  # It compiles the kernels, which collecting the cluster's tests must not do.
+
+            process = commands.start(arguments, self.project, file, environment=environment)
+        self.processes.append(process)
+        return process
 
     def logs(self):
         files = [*self.root.glob("*.log"), *self.root.glob("*/studies/*/learner.log")]

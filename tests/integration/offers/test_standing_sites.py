@@ -108,7 +108,6 @@ def test_three_sites_take_part_in_two_studies_with_one_approval_each(consortium)
     five_checks(group, group.run)
 
 
-@pytest.mark.slow
 def test_sites_that_can_only_dial_out(consortium):
     """The coordinator and each site have a network of their own, with only loopback. A relay at each site carries
     connections to the coordinator's ports through Unix sockets, and nothing leads the other way."""
@@ -140,7 +139,6 @@ def test_sites_that_can_only_dial_out(consortium):
     assert len(networks) == 4
 
 
-@pytest.mark.slow
 def test_pause_resume_known_code_and_decline_behind_a_launcher(consortium):
     group = consortium(SITES[:1])
     # Like most launchers, it does not pass signals on.
@@ -189,7 +187,6 @@ def with_tutorial(group, **changes):
     return {"learner": spec["learner"] | {"dataset": "values"}, "table": spec["table"], "training": spec["training"]}
 
 
-@pytest.mark.slow
 def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
     pytest.importorskip("tenseal")
     group = consortium(SITES)
@@ -208,7 +205,6 @@ def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
     assert "row 5: benign with probability" in printed.stdout
 
 
-@pytest.mark.slow
 def test_a_privacy_budget_holds_over_two_studies(consortium):
     group = consortium(SITES[:1], {"differentialPrivacy": {"maxEpsilon": "3"}})
     spec = with_tutorial(group)

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,9 +12,7 @@ from typing import Any
 
 import yaml
 
-from tests.kernels import compile_once
-
-compile_once()
+from tests import commands
 
 SECONDS = 100
 STATEFUL = {
@@ -30,9 +26,13 @@ STATEFUL = {
 @dataclass(frozen=True)
 class Project:
     folder: Path
+    forked: bool
+    """See `tests.commands`."""
 
     @classmethod
-    def create(cls, folder: Path, population: dict[str, Any] | None = None, **spec: Any) -> Project:
+    def create(
+        cls, folder: Path, population: dict[str, Any] | None = None, *, forked: bool = True, **spec: Any
+    ) -> Project:
         """Five learners and four rounds, unless `spec` says otherwise."""
         shutil.copy(Path(__file__).with_name("clients.py"), folder)
         spec = {
@@ -46,33 +46,31 @@ class Project:
         (folder / "federation.yaml").write_text(yaml.safe_dump(head | {"spec": spec}))
         if population is not None:
             (folder / "population.yaml").write_text(yaml.safe_dump(population))
-        return cls(folder)
+        return cls(folder, forked)
 
-    def start(self, output: str, *options: str, command: str = "simulate") -> subprocess.Popen[str]:
+    def start(self, output: str, *options: str, command: str = "simulate") -> commands.Command:
+        """One command runs at a time."""
         if (self.folder / "population.yaml").exists():
             options = (*options, "--population", "population.yaml")
-        arguments = [
-            sys.executable,
-            "-m",
-            "metisfl",
-            command,
-            "federation.yaml",
-            "--output",
-            output,
-            "--json",
-            *options,
-        ]
-        return subprocess.Popen(arguments, cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        for file in self._streams:
+            file.unlink(missing_ok=True)
+        arguments = [command, "federation.yaml", "--output", output, "--json", *options]
+        return commands.start(arguments, self.folder, *self._streams, forked=self.forked)
 
-    def finish(self, process: subprocess.Popen[str], status: int = 0) -> dict[str, Any]:
+    def finish(self, process: commands.Command, status: int = 0) -> dict[str, Any]:
         """The JSON result, and the other output as "text"."""
-        with process:
-            try:
-                out, text = process.communicate(timeout=SECONDS)
-            finally:
-                process.kill()
+        try:
+            process.wait(SECONDS)
+        finally:
+            process.kill()
+            process.wait()
+        out, text = (file.read_text() for file in self._streams)
         assert process.returncode == status, out + text
         return json.loads(out or "{}") | {"text": text}
+
+    @property
+    def _streams(self) -> tuple[Path, Path]:
+        return self.folder / "stdout", self.folder / "stderr"
 
     def simulate(self, output: str, *options: str, status: int = 0) -> dict[str, Any]:
         return self.finish(self.start(output, *options), status)

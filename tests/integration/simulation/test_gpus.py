@@ -40,7 +40,10 @@ def simulate(folder, monkeypatch, gpus, *options):
     monkeypatch.setenv("PYTHONPATH", str(folder), prepend=os.pathsep if "PYTHONPATH" in os.environ else None)
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     (folder / "on_gpu.py").write_text(LEARNER)
-    project = Project.create(folder, learner={"entrypoint": "on_gpu:OnGpu"}, transport={"codec": "Float16"})
+    # Only a new interpreter imports sitecustomize.
+    project = Project.create(
+        folder, forked=False, learner={"entrypoint": "on_gpu:OnGpu"}, transport={"codec": "Float16"}
+    )
     text = project.simulate("out", *options)["text"]
     return [file.name.split()[-1] for file in folder.glob("worker *")], text
 

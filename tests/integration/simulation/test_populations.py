@@ -47,7 +47,6 @@ SEMI = ROUNDS | {"protocol": {"type": "SemiSynchronous", "semiSynchronous": {"qu
 BUFFERED = {"protocol": {"type": "Asynchronous", "asynchronous": {"bufferSize": 10}}}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", [ROUNDS, LATE, SEMI, BUFFERED], ids=["rounds", "late", "semi", "buffered"])
 def test_a_crowd_gives_the_same_result_with_any_number_of_workers(tmp_path: Path, spec: dict[str, Any]) -> None:
     project = Project.create(tmp_path, crowd(2000), termination={"maxRounds": 20}, **spec)
@@ -65,7 +64,6 @@ def test_a_crowd_gives_the_same_result_with_any_number_of_workers(tmp_path: Path
     assert not never & took_part
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec", [ROUNDS | {"evaluation": {"localBaseline": True}}, BUFFERED], ids=["rounds", "buffered"]
 )
@@ -92,7 +90,6 @@ def test_without_training_from_python(tmp_path: Path) -> None:
     assert result.warnings == []
 
 
-@pytest.mark.slow
 def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
     target = {"maxRounds": 50, "targetMetric": {"name": "loss", "atMost": "20"}}
     result = Project.create(tmp_path, {"groups": [{"name": "a", "batchSeconds": 2}]}, termination=target).simulate(
@@ -102,7 +99,6 @@ def test_the_time_to_the_target_is_that_of_its_version(tmp_path: Path) -> None:
     assert result["simulation"]["secondsToTarget"] == pytest.approx(5 * 2 * result["rounds"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parameters", "status", "text"),
     [
@@ -121,7 +117,6 @@ def test_problems_of_the_learner_are_named(tmp_path: Path, parameters: dict[str,
     assert text in Project.create(tmp_path, parameters=parameters).simulate("out", status=status)["text"]
 
 
-@pytest.mark.slow
 def test_too_few_available_clients_end_the_simulation(tmp_path: Path) -> None:
     result = Project.create(tmp_path, {"groups": [{"name": "a", "availablePercent": 1}]}).simulate("out", status=1)
     assert "a round needs 5; lower spec.selection.minLearners" in result["message"]

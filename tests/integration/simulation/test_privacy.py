@@ -49,7 +49,6 @@ def test_updates_of_a_secret_sample_are_clipped_and_get_noise(tmp_path: Path) ->
     assert project.query("out", "SELECT * FROM participants") == project.query("out", "SELECT * FROM tasks") == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--no-training",)], ids=["training", "no-training"])
 def test_the_controllers_budget_lasts_across_a_resume(tmp_path: Path, options: tuple[str, ...]) -> None:
     budget = epsilon_of(divergences(0.1, 1.5, 5), DELTA) + 0.001
@@ -59,7 +58,6 @@ def test_the_controllers_budget_lasts_across_a_resume(tmp_path: Path, options: t
     assert (result["reason"], result["rounds"]) == ("PrivacyBudgetSpent", 5)
 
 
-@pytest.mark.slow
 def test_clients_add_noise_and_pay_also_for_trainings_that_are_late(tmp_path: Path) -> None:
     """Client k has k + 1 batches. The first one samples all of its examples, so it spends most, and it is never in
     time."""
@@ -82,7 +80,6 @@ def test_clients_add_noise_and_pay_also_for_trainings_that_are_late(tmp_path: Pa
     assert spent(tmp_path / "out") == pytest.approx(epsilon_of(divergences(0.5, 4.0, 3 * 2), DELTA))
 
 
-@pytest.mark.slow
 def test_clients_add_noise_to_the_metrics_of_the_stated_versions(tmp_path: Path) -> None:
     budget = {"epsilon": "3", "metrics": "Private", "evaluatedVersions": 2}
     project = Project.create(
@@ -95,7 +92,6 @@ def test_clients_add_noise_to_the_metrics_of_the_stated_versions(tmp_path: Path)
     assert found[0][2] != found[1][2]
 
 
-@pytest.mark.slow
 def test_the_initial_model_is_from_before_a_private_learners_first_try(tmp_path: Path) -> None:
     project = Project.create(
         tmp_path,

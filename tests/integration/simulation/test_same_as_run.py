@@ -41,26 +41,23 @@ def warnings_of(result: dict[str, Any]) -> list[dict[str, Any]]:
     return sorted(result["warnings"], key=lambda warning: (warning["reason"], warning["learner"]))
 
 
-def slow(*values: Any) -> Any:
-    return pytest.param(*values, marks=pytest.mark.slow)
-
-
 @pytest.mark.parametrize(
     ("spec", "reasons"),
     [
         (STATEFUL, set()),
-        slow(CUSTOM, set()),
-        slow(CUSTOM | {"transport": {"codec": "Int4"}}, set()),
-        slow(TORCH, set()),
-        slow(NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
-        slow(PRIVATE_AUC, {"ScoresNotMasked"}),
+        (CUSTOM, set()),
+        (CUSTOM | {"transport": {"codec": "Int4"}}, set()),
+        pytest.param(TORCH, set(), marks=pytest.mark.timeout(300)),
+        (NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
+        (PRIVATE_AUC, {"ScoresNotMasked"}),
     ],
     ids=["state", "custom", "int4", "torch", "nan", "private-auc"],
 )
 def test_versions_metrics_and_warnings_are_those_of_a_run(
     tmp_path: Path, spec: dict[str, Any], reasons: set[str]
 ) -> None:
-    project = Project.create(tmp_path, **spec)
+    # The bits of PyTorch's results depend on the variables with which a process starts.
+    project = Project.create(tmp_path, forked=spec is not TORCH, **spec)
     run = project.finish(project.start("run", command="run"))
     assert {warning["reason"] for warning in run["warnings"]} == reasons
     for workers in ("1",) if reasons else ("1", "2"):
@@ -81,7 +78,6 @@ def test_versions_metrics_and_warnings_are_those_of_a_run(
     assert [time.endswith("simulated") for time in compare(["run", "1"], records).results["time"]] == [False, True]
 
 
-@pytest.mark.slow
 def test_a_learner_that_always_raises_ends_both_in_its_third_round(tmp_path: Path) -> None:
     """In a run, it depends on timing how far the other learner gets in the meantime."""
     project = Project.create(tmp_path, **RAISING, termination={"maxRounds": 6})
@@ -98,7 +94,6 @@ def test_a_learner_that_always_raises_ends_both_in_its_third_round(tmp_path: Pat
     assert project.simulate("simulate", "--resume", "--set", "learner.parameters={quirk: none}")["rounds"] == 6
 
 
-@pytest.mark.slow
 def test_a_simulation_continues_without_an_evaluator_that_always_raises(tmp_path: Path) -> None:
     evaluator = {"name": "e", "role": "Evaluator", "parameters": {"quirk": "blind", "quirky": "0"}}
     groups = [{"name": "a", "replicas": 2}, evaluator]
@@ -108,7 +103,6 @@ def test_a_simulation_continues_without_an_evaluator_that_always_raises(tmp_path
     assert failed == [("e-0", 3)]
 
 
-@pytest.mark.slow
 def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
     project, marker = Project.create(tmp_path, **STATEFUL | {"selection": {}}), tmp_path / "marker"
     expected = project.simulate("plain")
@@ -133,7 +127,6 @@ def test_an_interrupt_and_a_lost_worker_change_nothing(tmp_path: Path) -> None:
         assert resumed["simulation"][key] == pytest.approx(expected["simulation"][key], abs=1e-5)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--no-training",)], ids=["training", "no-training"])
 def test_a_complete_simulation_continues_with_more_rounds(tmp_path: Path, options: tuple[str, ...]) -> None:
     """The simulated time of the first end is hours after the real time of the second start."""
@@ -151,7 +144,6 @@ def test_a_complete_simulation_continues_with_more_rounds(tmp_path: Path, option
         assert project.bits("out") == project.bits("plain")
 
 
-@pytest.mark.slow
 def test_a_continued_simulation_without_a_best_version_removes_the_earlier_one(tmp_path: Path) -> None:
     Project.create(tmp_path, termination={"maxRounds": 1}).simulate("out")
     (tmp_path / "out" / "best.safetensors").write_text("of the first part")
@@ -159,7 +151,6 @@ def test_a_continued_simulation_without_a_best_version_removes_the_earlier_one(t
     assert not (tmp_path / "out" / "best.safetensors").exists()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", ["simulate", "run"])
 def test_learners_fit_the_frozen_tensors_of_an_earlier_release(tmp_path: Path, command: str) -> None:
     learner, groups = {"entrypoint": "clients:Compiled"}, [{"name": "a", "replicas": 1}]
