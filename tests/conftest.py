@@ -1,4 +1,4 @@
-"""Keeps tests out of the home directory, and sets how property tests run.
+"""Keeps tests out of the home directory, starts long tests first, and sets how property tests run.
 
 Property tests run without a time limit each, as machines are busy; with the same examples every time in CI.
 
@@ -15,6 +15,8 @@ from itertools import count
 import pytest
 from hypothesis import settings
 
+from tests.ordering import long_first
+
 settings.register_profile("local", deadline=None, print_blob=True)
 settings.register_profile("ci", settings.get_profile("local"), derandomize=True)
 settings.load_profile("ci" if os.environ.get("CI") else "local")
@@ -22,6 +24,12 @@ settings.load_profile("ci" if os.environ.get("CI") else "local")
 # A shell lets what it starts in the background ignore SIGINT, and so would every process that a test starts.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(trylast=True)  # after `-m` has deselected tests
+def pytest_collection_modifyitems(config, items):
+    if workers := getattr(config, "workerinput", {}).get("workercount"):
+        items[:] = long_first(items, lambda item: item.nodeid, workers)
 
 
 @pytest.fixture(scope="session")

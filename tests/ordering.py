@@ -1,0 +1,47 @@
+"""Orders tests so that the workers of pytest-xdist begin with the long ones, and end at about the same time."""
+
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import TypeVar
+
+Test = TypeVar("Test")
+
+LONG = (
+    # make test
+    "tests/integration/operator/",
+    "tests/promises/test_promises.py",
+    "tests/combinations/",
+    "tests/integration/local/test_real_run.py",
+    "tests/conformance/test_torch.py",
+    "tests/integration/local/test_python_api.py",
+    "tests/integration/local/test_sites.py",
+    # make processes
+    "tests/integration/offers/",
+    "tests/integration/released/",
+    "tests/integration/release/",
+    "tests/integration/local/",
+    "tests/faults/",
+    "tests/integration/simulation/",
+    "tests/integration/script/",
+    # make e2e
+    "tests/cluster/federations/test_survival.py",
+    "tests/cluster/federations/test_second_day.py",
+    "tests/cluster/federations/test_commands_in_docs.py",
+)
+"""Files and folders with long tests. Each stays together, because its tests may share expensive fixtures."""
+
+
+def long_first(tests: Sequence[Test], name_of: Callable[[Test], str], workers: int) -> list[Test]:
+    """With `--dist worksteal`, each worker gets one contiguous share of the list, and idle workers take tests from the
+    end of another's share. So the entries of LONG are dealt out to the beginnings of the shares."""
+    entries: dict[str | None, list[Test]] = {entry: [] for entry in (*LONG, None)}
+    for test in tests:
+        entries[next((entry for entry in LONG if name_of(test).startswith(entry)), None)].append(test)
+    short, long = iter(entries.pop(None)), [found for found in entries.values() if found]
+    ordered: list[Test] = []
+    end = 0
+    for worker in range(workers):
+        end += (len(tests) - end) // (workers - worker)
+        ordered += [test for found in long[worker::workers] for test in found]
+        ordered += islice(short, max(0, end - len(ordered)))
+    return ordered
