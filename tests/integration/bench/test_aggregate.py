@@ -10,7 +10,12 @@ HOUSING_32 = (8 * 32 + 32) + 100 * (32 * 32 + 32) + (32 + 1)
 
 
 @pytest.mark.parametrize(
-    ("layout", "parameters"), [("uniform16", 100_003), ("skewed16", 100_003), ("housing", HOUSING_32)]
+    ("layout", "parameters"),
+    [
+        ("uniform16", 100_003),
+        pytest.param("skewed16", 100_003, marks=pytest.mark.slow),
+        pytest.param("housing", HOUSING_32, marks=pytest.mark.slow),
+    ],
 )
 def test_the_mean_is_right_whole_and_through_the_engine(layout: str, parameters: int) -> None:
     asked = ["--learners", "9", "--parameters", "100003", "--layout", layout, "--rounds", "2"]
@@ -28,10 +33,12 @@ def test_the_mean_is_right_whole_and_through_the_engine(layout: str, parameters:
     assert 0 < result["max_relative_error"] <= 2**-23
 
 
+@pytest.mark.slow
 def test_one_thread() -> None:
     assert bench("aggregate", "--learners", "2", "--parameters", "1000", "--threads", "1")["threads"] == 1
 
 
+@pytest.mark.slow
 def test_without_json_there_is_a_table_for_people() -> None:
     done = run("aggregate", "--learners", "2", "--parameters", "1000", "--rounds", "1")
 

@@ -8,6 +8,7 @@ from metisfl.wire.codecs import Codec
 from tests.integration.bench.running import bench, run
 
 
+@pytest.mark.slow
 def test_every_codec_in_rounds_over_loopback() -> None:
     result = bench(
         "codecs", "--learners", "2", "--parameters", "64000", "--layout", "skewed16", "--rounds", "1", "--no-shaped"

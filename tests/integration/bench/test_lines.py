@@ -23,6 +23,7 @@ def test_a_round_takes_at_least_what_the_slowest_line_needs() -> None:
     assert result["bytes_down_over_float32"] == result["bytes_up_over_float32"] == pytest.approx(1, rel=0.01)
 
 
+@pytest.mark.slow
 def test_training_time_codec_and_overlap_are_reported() -> None:
     options = ["--train-seconds", "0.3", "--codec", "Int8", "--overlap", "--mbit", "16", "--rtt", "40"]
     result = bench("lines", "--sites", "2", "--parameters", "100000", *options)

@@ -33,6 +33,7 @@ def test_rounds_against_bare_sockets_and_streams() -> None:
         assert result[f"fraction_of_{reference}"] == pytest.approx(result["bytes_per_second"] / bare)
 
 
+@pytest.mark.slow
 def test_a_process_and_a_connection_per_learner_with_checkpoints() -> None:
     result = bench("round", *SMALL, "--process-per-learner", "--connection", "own", "--checkpoint", "--no-stream")
 
@@ -41,6 +42,7 @@ def test_a_process_and_a_connection_per_learner_with_checkpoints() -> None:
     assert "fraction_of_stream" not in result
 
 
+@pytest.mark.slow
 def test_mutual_tls_is_compared_with_clear_text() -> None:
     result = bench("round", *SMALL, "--tls", "--no-stream")
 
@@ -49,6 +51,7 @@ def test_mutual_tls_is_compared_with_clear_text() -> None:
     assert result["tls_ratio"] == pytest.approx(result["round_seconds_median"] / result["clear_text_seconds_median"])
 
 
+@pytest.mark.slow
 def test_a_codec_moves_fewer_bytes() -> None:
     result = bench("round", *SMALL, "--codec", "Int8", "--no-stream")
 
@@ -57,6 +60,7 @@ def test_a_codec_moves_fewer_bytes() -> None:
     assert 2 * 3 * 10_000 * 17 // 16 <= result["bytes_moved"] <= 0.30 * 2 * 3 * 40_000
 
 
+@pytest.mark.slow
 def test_a_budget_too_small_for_the_model_stages_on_disk() -> None:
     """32 Mi cannot hold what 8 MB of parameters need, which is 4 slots, sums and two models."""
     asked = ["--learners", "2", "--parameters", "2000000", "--rounds", "1", "--memory-budget", "32Mi", "--no-stream"]
@@ -67,6 +71,7 @@ def test_a_budget_too_small_for_the_model_stages_on_disk() -> None:
     assert result["bytes_moved"] == 2 * 2 * 8_000_000
 
 
+@pytest.mark.slow
 def test_in_a_memory_cgroup() -> None:
     limit = 1 << 30
     try:

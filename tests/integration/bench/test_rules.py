@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.integration.bench.running import bench, run
 
 
+@pytest.mark.slow
 def test_rules_are_measured_beside_fedavg() -> None:
     result = bench("rules", "--learners", "11", "--parameters", "1003", "--rounds", "2")
 

@@ -70,7 +70,7 @@ def test_a_tag_of_another_version_is_refused(tmp_path: Path) -> None:
 @pytest.mark.timeout(600)
 def test_packages_install_and_train_outside_of_the_checkout(release: Path, tmp_path: Path) -> None:
     run(sys.executable, "-m", "venv", tmp_path / "venv")
-    pip = [tmp_path / "venv" / "bin" / "python", "-m", "pip", "install", "--quiet"]
+    pip = [tmp_path / "venv" / "bin" / "python", "-m", "pip", "install", "--quiet", "--no-compile"]
     metisfl = tmp_path / "venv" / "bin" / "metisfl"
     wheel, source = next(release.glob("*.whl")), next(release.glob("*.tar.gz"))
 
