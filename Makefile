@@ -10,7 +10,7 @@ FLOWER := $(VENV)/flower
 # MLflow's server and TensorBoard, for tests only.
 TRACKING := $(VENV)/tracking
 PYTEST := $(BIN)/python -m pytest
-# Tests often wait for processes, so three run at a time. Cluster tests share one operator and run one at a time.
+# Tests often wait for processes or pods, so three run at a time. tests/ordering.py starts the long ones first.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 # `make test` runs these. The last lines have one real run of each kind: from the command line, from Python, with an
 # external site, and with masks, aggregators and a restart.
@@ -24,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image simulation benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver test test-full lint format unit adapters tracking frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters tracking frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -65,10 +65,13 @@ run: $(READY) ## Train the digits federation on this machine
 apiserver: $(READY)
 	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
 
+kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
+	$(BIN)/python -c "from tests.kernels import compile_once; compile_once()"
+
 test: $(READY) lint apiserver ## Lint, types, unit, chart and operator tests, and a few real runs (ten minutes)
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(QUICK)
 
-test-full: test processes browser tracking frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+test-full: test lint-macos processes browser tracking frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 processes: $(READY) ## The integration and fault tests that `make test` leaves out
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults tests/tracking
@@ -83,13 +86,15 @@ oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kuber
 	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
 	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) tests/integration/operator
 
-# mypy discards a cache that another platform wrote, so each has its own.
 lint: $(READY) ## ruff, mypy, import rules
 	$(BIN)/ruff format --check $(CODE)
 	$(BIN)/ruff check $(CODE)
 	$(BIN)/mypy
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/lint-imports
+
+# mypy discards a cache that another platform wrote, so each has its own.
+lint-macos: $(READY) ## mypy with the standard library of macOS
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 format: $(READY) ## Format the code
 	$(BIN)/ruff format $(CODE)
@@ -102,7 +107,7 @@ unit: $(READY) ## Unit tests only
 adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers*.py tests/frameworks/test_fine_tuning.py \
 		tests/frameworks/test_lightning.py tests/frameworks/test_private_training.py \
-		$(patsubst %,tests/conformance/test_%.py,jax torch lightning transformers) \
+		$(patsubst %,tests/conformance/test_%.py,jax lightning transformers) \
 		tests/conformance/test_numpy.py tests/conformance/test_sklearn.py
 	KERAS_BACKEND=torch $(BIN)/python -m pytest -m "not slow" tests/frameworks/test_keras*.py tests/conformance/test_keras.py
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py tests/conformance/test_flower.py

@@ -17,6 +17,7 @@ concurrency:
 
 env:
   PIP_DISABLE_PIP_VERSION_CHECK: "1"
+  PYTEST_ADDOPTS: --durations=20
 
 jobs:
   workflows:
@@ -53,9 +54,10 @@ jobs:
             pyproject.toml
             constraints.txt
       # The runner has Chrome, its driver, and conda for the API server.
-      - run: sudo apt-get update && sudo apt-get install -y strace nginx libnginx-mod-stream haproxy prometheus
+      - run: sudo apt-get update && sudo apt-get install -y strace nginx libnginx-mod-stream haproxy prometheus socat
       - run: make test
-      - run: make processes browser
+      - run: make processes
+      - run: make browser
 
   frameworks:
     name: adapters for Keras, JAX and Flower
@@ -81,7 +83,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.12"
-      - run: make run
+      - run: make run lint-macos
       - run: .venv/bin/python -m pytest -m "not slow" tests/integration/local
 
   kind:
