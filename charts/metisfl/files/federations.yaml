@@ -2289,7 +2289,7 @@ spec:
                     x-kubernetes-validations:
                     - rule: double(self.delta) < 1.0
                       message: delta must be below 1
-                    - rule: '!has(self.evaluatedVersions) || (has(self.metrics) && self.metrics == ''Private'')'
+                    - rule: '!has(self.evaluatedVersions) || has(self.metrics) && self.metrics == ''Private'''
                       message: evaluatedVersions requires metrics Private
                 type: object
               output:
@@ -2461,28 +2461,29 @@ spec:
                 self.table.statistics in [''Disabled'', ''Private'']'
               message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and
                 have no noise; declare min and max, and set it to Private'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || self.selection.type == 'All'
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || self.selection.type == ''All'''
               message: 'protocol.synchronous.overlap requires selection.type All: a learner must know that it takes part in
                 the next round'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || !has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates != 'NextRound'
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates) && self.protocol.synchronous.lateUpdates
+                == ''NextRound'')'
               message: 'protocol.synchronous.overlap requires lateUpdates Drop: a learner whose update counts in the next
                 round gets no task for that round'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || !(self.aggregation.rule in ['Scaffold'])
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || !(self.aggregation.rule in [''Scaffold''])'
               message: 'protocol.synchronous.overlap requires another aggregation.rule than Scaffold: a training needs the
                 control variates of its own round'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || self.aggregation.serverOptimizer.type == 'None'
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || self.aggregation.serverOptimizer.type == ''None'''
               message: 'protocol.synchronous.overlap requires aggregation.serverOptimizer.type None: learners expect the model
                 to move by the mean of their updates'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || self.topology.type != 'Swarm'
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || !(self.topology.type == ''Swarm'')'
               message: 'protocol.synchronous.overlap requires topology Central: a swarm only merges updates that were trained
                 from the same model'
-            - rule: (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap) || !self.protocol.synchronous.overlap)
-                || !has(self.parent)
+            - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true) || !has(self.parent)'
               message: 'protocol.synchronous.overlap requires a federation without parent: a group does not know its parent''s
                 next round'
             - rule: '!(has(self.evaluation.best) && self.evaluation.best.source == ''Evaluators'') || (self.learnerGroups.exists(g,
@@ -2533,29 +2534,29 @@ spec:
                 g.role == 'Learner') && (!has(g.replicas) || g.replicas <= 100)))
               message: a learner group with an aggregator must have role Learner and at most 100 replicas; external sites
                 decide for themselves, with `metisfl join --aggregate`
-            - rule: has(self.parent) || !has(self.controller) || !has(self.controller.aggregatorResources)
+            - rule: '!has(self.controller.aggregatorResources) || has(self.parent)'
               message: controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || self.aggregation.rule in [''FedAvg'', ''FedStride'',
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || self.aggregation.rule in [''FedAvg'', ''FedStride'',
                 ''FedRec'']'
               message: 'learnerGroups[].aggregator requires aggregation.rule FedAvg, FedStride or FedRec: other rules use
                 the updates of single learners, and an aggregator sends their mean'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || self.aggregation.weighting == ''TrainingExamples'''
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || self.aggregation.weighting == ''TrainingExamples'''
               message: 'learnerGroups[].aggregator requires aggregation.weighting TrainingExamples: an aggregator''s update
                 counts by the examples of all its learners'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || self.protocol.type != ''SemiSynchronous'''
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.protocol.type == ''SemiSynchronous'')'
               message: 'learnerGroups[].aggregator requires protocol Synchronous or Asynchronous: with SemiSynchronous, the
                 controller sets the number of batches of each learner'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || (!has(self.protocol.synchronous) || !has(self.protocol.synchronous.overlap)
-                || !self.protocol.synchronous.overlap)'
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap)
+                && self.protocol.synchronous.overlap == true)'
               message: 'learnerGroups[].aggregator requires protocol.synchronous.overlap false: a group begins its round when
                 the parent''s version arrives'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || (!has(self.evaluation.localBaseline) || !self.evaluation.localBaseline)'
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.evaluation.localBaseline == true)'
               message: 'learnerGroups[].aggregator requires evaluation.localBaseline false: an aggregator has no data of its
                 own'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || self.topology.type != ''Swarm'''
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.topology.type == ''Swarm'')'
               message: 'learnerGroups[].aggregator requires topology Central: an aggregator''s controller must read the models'
-            - rule: '!self.learnerGroups.exists(g, has(g.aggregator)) || (!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'')'
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')'
               message: 'learnerGroups[].aggregator requires no privacy.secureAggregation of type Ckks: an aggregator''s controller
                 must read the models'
             - rule: '!(self.controller.expose.type in [''Ingress'', ''Gateway''] && self.security.tls.mode == ''Disabled'')'
@@ -2634,208 +2635,215 @@ spec:
                 && double(self.training.epochs) > 1.0)'
               message: 'protocol SemiSynchronous sets how much each learner trains: remove training.steps, and training.epochs
                 unless it is 1'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || self.protocol.type != ''Asynchronous'''
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.protocol.type == ''Asynchronous'')'
               message: 'privacy.secureAggregation.type Masks requires protocol Synchronous or SemiSynchronous: masks cancel
                 out only in the sum of a whole round'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || !has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates)
-                || self.protocol.synchronous.lateUpdates != ''NextRound'''
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
+                && self.protocol.synchronous.lateUpdates == ''NextRound'')'
               message: 'privacy.secureAggregation.type Masks requires protocol.synchronous.lateUpdates Drop: the masks of
                 an update do not fit into the next round''s sum'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || self.aggregation.rule in [''FedAvg'', ''FedStride'',
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')) || self.aggregation.rule in [''FedAvg'', ''FedStride'',
                 ''FedNova'']'
               message: 'privacy.secureAggregation.type Masks requires aggregation.rule FedAvg, FedStride or FedNova: other
                 rules use single updates, and the controller learns only their sum'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || self.aggregation.weighting != ''CompletedBatches'''
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.aggregation.weighting == ''CompletedBatches'')'
               message: 'privacy.secureAggregation.type Masks requires aggregation.weighting TrainingExamples or Participants:
                 learners weight their updates themselves, and the largest weight must be known before they are trained'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || self.aggregation.keepUpdates == 0'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || self.aggregation.keepUpdates == 0'
               message: 'privacy.secureAggregation requires aggregation.keepUpdates 0: the controller cannot read the updates'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || self.transport.codec == ''Float32'''
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'')) || self.transport.codec == ''Float32'''
               message: 'privacy.secureAggregation.type Masks requires transport.codec Float32: masked values always have 32
                 bits'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || (self.learnerGroups.exists(g, has(g.aggregator))
-                ? self.learnerGroups.all(g, (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners
-                >= self.privacy.secureAggregation.minContributors)) : [self.privacy.secureAggregation.minContributors].all(needed,
-                (has(self.selection.random) ? double(self.selection.random.fraction) : 1.0) * double(self.learnerGroups.map(g,
-                has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
-                : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners
-                >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom)
-                || self.selection.custom.learners >= needed) && (!has(self.selection.perGroup) || self.learnerGroups.map(g,
-                [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas
-                : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect)
-                ? self.protocol.synchronous.overSelect : 0) >= needed)))'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.exists(g, has(g.aggregator)))
+                && ((self.learnerGroups.all(g, (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners
+                >= self.privacy.secureAggregation.minContributors)))) || !((self.learnerGroups.exists(g, has(g.aggregator))))
+                && (([self.privacy.secureAggregation.minContributors].all(needed, (has(self.selection.random) ? double(self.selection.random.fraction)
+                : 1.0) * double(self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners)
+                ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()) > double(needed - 1) && (!has(self.selection.roundRobin)
+                || self.selection.roundRobin.learners >= needed) && (!has(self.selection.powerOfChoice) || self.selection.powerOfChoice.learners
+                >= needed) && (!has(self.selection.custom) || self.selection.custom.learners >= needed) && (!has(self.selection.perGroup)
+                || self.learnerGroups.map(g, [has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners
+                : has(g.replicas) ? g.replicas : 1, self.selection.perGroup.learners].min()).sum() + (has(self.protocol.synchronous)
+                && has(self.protocol.synchronous.overSelect) ? self.protocol.synchronous.overSelect : 0) >= needed))))'
               message: 'privacy.secureAggregation requires minContributors learners in each round: add learners, select more
                 of them, or reduce minContributors'
-            - rule: '!has(self.privacy) || !has(self.privacy.secureAggregation) || self.learnerGroups.map(g, has(g.role) &&
-                g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()
-                <= 1000'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.map(g, has(g.role)
+                && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()
+                <= 1000)'
               message: 'privacy.secureAggregation requires at most 1000 learners: with masks, each receives the keys of all
                 others in every round; with CKKS, larger sums would not be exact'
-            - rule: self.topology.type != 'Swarm' || self.protocol.type != 'Asynchronous'
+            - rule: '!(self.topology.type == ''Swarm'') || !(self.protocol.type == ''Asynchronous'')'
               message: 'topology Swarm requires protocol Synchronous or SemiSynchronous: a learner merges the updates of one
                 round'
-            - rule: self.topology.type != 'Swarm' || !has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates)
-                || self.protocol.synchronous.lateUpdates != 'NextRound'
+            - rule: '!(self.topology.type == ''Swarm'') || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
+                && self.protocol.synchronous.lateUpdates == ''NextRound'')'
               message: 'topology Swarm requires protocol.synchronous.lateUpdates Drop: an update of an earlier round is refused
                 as a replay'
-            - rule: self.topology.type != 'Swarm' || self.aggregation.rule == 'FedAvg'
+            - rule: '!(self.topology.type == ''Swarm'') || self.aggregation.rule == ''FedAvg'''
               message: 'topology Swarm requires aggregation.rule FedAvg: learners merge by computing the weighted mean'
-            - rule: self.topology.type != 'Swarm' || self.aggregation.serverOptimizer.type == 'None'
+            - rule: '!(self.topology.type == ''Swarm'') || self.aggregation.serverOptimizer.type == ''None'''
               message: 'topology Swarm requires aggregation.serverOptimizer.type None: the controller cannot read the model'
-            - rule: self.topology.type != 'Swarm' || (self.aggregation.keepUpdates == 0 && !has(self.aggregation.clipNorm))
+            - rule: '!(self.topology.type == ''Swarm'') || self.aggregation.keepUpdates == 0 && !has(self.aggregation.clipNorm)'
               message: 'topology Swarm requires aggregation.keepUpdates 0 and no aggregation.clipNorm: the controller cannot
                 read the updates'
-            - rule: self.topology.type != 'Swarm' || self.transport.codec == 'Float32'
+            - rule: '!(self.topology.type == ''Swarm'') || self.transport.codec == ''Float32'''
               message: 'topology Swarm requires transport.codec Float32: learners encrypt whole models in their own dtypes'
-            - rule: self.topology.type != 'Swarm' || !has(self.privacy) || !has(self.privacy.secureAggregation)
+            - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
               message: 'topology Swarm requires no privacy.secureAggregation: the learner that merges reads each update'
-            - rule: self.topology.type != 'Swarm' || !has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != 'Learner'
+            - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.differentialPrivacy) &&
+                self.privacy.differentialPrivacy.unit == ''Learner'')'
               message: 'topology Swarm requires privacy.differentialPrivacy.unit Example or Person: with unit Learner, the
                 controller clips the updates and adds the noise'
-            - rule: self.topology.type != 'Swarm' || !has(self.parent)
+            - rule: '!(self.topology.type == ''Swarm'') || !has(self.parent)'
               message: 'topology Swarm requires no parent: the controller of a group must read the models that it exchanges
                 with its parent'
-            - rule: self.topology.type != 'Swarm' || !has(self.topology.swarm) || !has(self.topology.swarm.mergeGroups) ||
-                self.topology.swarm.mergeGroups.all(name, self.learnerGroups.exists(g, g.name == name && (!has(g.role) ||
-                g.role == 'Learner')))
+            - rule: '!(self.topology.type == ''Swarm'') || (!has(self.topology.swarm) || !has(self.topology.swarm.mergeGroups)
+                || self.topology.swarm.mergeGroups.all(name, self.learnerGroups.exists(g, g.name == name && (!has(g.role)
+                || g.role == ''Learner''))))'
               message: 'topology Swarm requires that topology.swarm.mergeGroups names learner groups with role Learner: only
                 they can merge'
-            - rule: 'self.topology.type != ''Swarm'' || self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ?
-                0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() <= 1000'
+            - rule: '!(self.topology.type == ''Swarm'') || (self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator''
+                ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum() <= 1000)'
               message: 'topology Swarm requires at most 1000 learners: one of them downloads the updates of all others'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || self.protocol.type != 'Asynchronous'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || !(self.protocol.type == ''Asynchronous'')'
               message: 'privacy.secureAggregation.type Ckks requires protocol Synchronous or SemiSynchronous: a version is
                 the sum of one round''s models'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || !has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates
-                != 'NextRound'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates) && self.protocol.synchronous.lateUpdates
+                == ''NextRound'')'
               message: 'privacy.secureAggregation.type Ckks requires protocol.synchronous.lateUpdates Drop: the controller
                 cannot apply a late update to a newer version'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || self.aggregation.rule in ['FedAvg', 'FedStride']
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || self.aggregation.rule in [''FedAvg'', ''FedStride'']'
               message: 'privacy.secureAggregation.type Ckks requires aggregation.rule FedAvg or FedStride: the controller
                 can only add encrypted models'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || (self.aggregation.serverOptimizer.type == 'None' && !has(self.aggregation.clipNorm))
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || self.aggregation.serverOptimizer.type == ''None'' && !has(self.aggregation.clipNorm)'
               message: 'privacy.secureAggregation.type Ckks requires aggregation.serverOptimizer.type None and no aggregation.clipNorm:
                 the controller can read neither the model nor the updates'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || self.transport.codec == 'Float32'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || self.transport.codec == ''Float32'''
               message: 'privacy.secureAggregation.type Ckks requires transport.codec Float32: encrypted values always have
                 the same size'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || self.privacy.secureAggregation.clippingRange == '8'
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.clippingRange
+                == ''8'''
               message: 'privacy.secureAggregation.type Ckks requires the default clippingRange: only masks clip values'
-            - rule: (!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type !=
-                'Ckks') || !has(self.parent)
+            - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
+                ''Ckks'') || !has(self.parent)'
               message: 'privacy.secureAggregation.type Ckks requires no parent: the controller of a group must read the models
                 that it exchanges with its parent'
-            - rule: '!has(self.security) || !has(self.security.modelKeySecretRef) || !(!has(self.privacy) || !has(self.privacy.secureAggregation)
-                || self.privacy.secureAggregation.type != ''Ckks'') || !(self.topology.type != ''Swarm'')'
+            - rule: '!has(self.security.modelKeySecretRef) || has(self.privacy) && has(self.privacy.secureAggregation) &&
+                self.privacy.secureAggregation.type == ''Ckks'' || self.topology.type == ''Swarm'''
               message: 'security.modelKeySecretRef requires privacy.secureAggregation.type Ckks or topology.type Swarm: a
                 key alone encrypts nothing'
-            - rule: '!has(self.security) || !has(self.security.modelKeySecretRef) || !has(self.output) || !has(self.output.secretRef)
-                || self.output.secretRef.name != self.security.modelKeySecretRef.name'
+            - rule: '!(has(self.security.modelKeySecretRef) && has(self.output) && has(self.output.secretRef) && (self.output.secretRef.name
+                == self.security.modelKeySecretRef.name))'
               message: 'security.modelKeySecretRef and output.secretRef must name different Secrets: the controller gets the
                 latter'
-            - rule: '!has(self.security) || !has(self.security.modelKeySecretRef) || !has(self.tracking) || !has(self.tracking.mlflow)
-                || !has(self.tracking.mlflow.secretRef) || self.tracking.mlflow.secretRef.name != self.security.modelKeySecretRef.name'
+            - rule: '!(has(self.security.modelKeySecretRef) && has(self.tracking) && has(self.tracking.mlflow) && has(self.tracking.mlflow.secretRef)
+                && (self.tracking.mlflow.secretRef.name == self.security.modelKeySecretRef.name))'
               message: 'security.modelKeySecretRef and tracking.mlflow.secretRef must name different Secrets: the controller
                 gets the latter'
-            - rule: '!has(self.table) || self.table.statistics != ''Private'' || (has(self.privacy) && has(self.privacy.differentialPrivacy)
-                && self.privacy.differentialPrivacy.unit != ''Learner'')'
+            - rule: '!(has(self.table) && self.table.statistics == ''Private'') || has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
+                ''Learner'')'
               message: table.statistics Private requires privacy.differentialPrivacy, with a unit other than Learner
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Person'' || !has(self.table) || self.table.statistics != ''Private'' || has(self.table.person)'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Person'') || !(has(self.table) && self.table.statistics == ''Private'') || has(self.table) && has(self.table.person)'
               message: 'privacy.differentialPrivacy with unit Person requires table.person for table.statistics Private: the
                 statistics are collected before the learner''s code can name the persons'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.privacy.differentialPrivacy.metrics)
-                || self.privacy.differentialPrivacy.metrics != ''Private'' || self.privacy.differentialPrivacy.unit != ''Learner'''
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
+                && self.privacy.differentialPrivacy.metrics == ''Private'') || has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
+                ''Learner'')'
               message: 'privacy.differentialPrivacy.metrics Private requires a unit other than Learner: the noise hides one
                 example or person in a learner''s histogram'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.privacy.differentialPrivacy.metrics)
-                || self.privacy.differentialPrivacy.metrics != ''Private'' || self.learnerGroups.all(g, !has(g.role) || g.role
-                != ''Evaluator'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
+                && self.privacy.differentialPrivacy.metrics == ''Private'') || !((self.learnerGroups.exists(g, has(g.role)
+                && g.role == ''Evaluator'')))'
               message: 'privacy.differentialPrivacy.metrics Private requires no learner group with role Evaluator: the metrics
                 of evaluators are exact'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.privacy.differentialPrivacy.metrics)
-                || self.privacy.differentialPrivacy.metrics != ''Private'' || self.selection.type != ''PowerOfChoice'''
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
+                && self.privacy.differentialPrivacy.metrics == ''Private'') || !(self.selection.type == ''PowerOfChoice'')'
               message: 'privacy.differentialPrivacy.metrics Private requires a selection other than PowerOfChoice: learners
                 send no metrics of their own'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || !has(self.privacy.differentialPrivacy.metrics)
-                || self.privacy.differentialPrivacy.metrics != ''Private'' || (has(self.privacy.differentialPrivacy.evaluatedVersions)
-                && self.privacy.differentialPrivacy.evaluatedVersions > 1) || (!has(self.termination.targetMetric) && !has(self.termination.plateau))'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
+                && self.privacy.differentialPrivacy.metrics == ''Private'') || !(has(self.termination.targetMetric) || has(self.termination.plateau))
+                || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.evaluatedVersions)
+                && double(self.privacy.differentialPrivacy.evaluatedVersions) > 1.0'
               message: 'privacy.differentialPrivacy.metrics Private requires evaluatedVersions above 1 for termination.targetMetric
                 and plateau: otherwise, only the last version has metrics'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Example'' || has(self.privacy.differentialPrivacy.noiseMultiplier) || self.protocol.type == ''Synchronous'''
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Example'') || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.noiseMultiplier)
+                || self.protocol.type == ''Synchronous'''
               message: 'privacy.differentialPrivacy with unit Example requires noiseMultiplier, or protocol Synchronous: with
                 other protocols, the number of steps is not known in advance'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Person'' || has(self.privacy.differentialPrivacy.noiseMultiplier) || self.protocol.type == ''Synchronous'''
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Person'') || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.noiseMultiplier)
+                || self.protocol.type == ''Synchronous'''
               message: 'privacy.differentialPrivacy with unit Person requires noiseMultiplier, or protocol Synchronous: with
                 other protocols, the number of steps is not known in advance'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Example'' || !has(self.evaluation.localBaseline) || !self.evaluation.localBaseline'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Example'') || !(self.evaluation.localBaseline == true)'
               message: 'privacy.differentialPrivacy with unit Example requires evaluation.localBaseline false: the baseline
                 is a second training on the same examples'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Person'' || !has(self.evaluation.localBaseline) || !self.evaluation.localBaseline'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Person'') || !(self.evaluation.localBaseline == true)'
               message: 'privacy.differentialPrivacy with unit Person requires evaluation.localBaseline false: the baseline
                 is a second training on the same examples'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Learner'' || self.selection.type == ''Poisson'''
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Learner'') || self.selection.type == ''Poisson'''
               message: 'privacy.differentialPrivacy with unit Learner requires selection.type Poisson: the accountant assumes
                 that each learner is drawn independently and in secret'
-            - rule: '!(self.selection.type == ''Poisson'') || (has(self.privacy) && has(self.privacy.differentialPrivacy)
-                && self.privacy.differentialPrivacy.unit == ''Learner'')'
+            - rule: '!(self.selection.type == ''Poisson'') || has(self.privacy) && has(self.privacy.differentialPrivacy) &&
+                self.privacy.differentialPrivacy.unit == ''Learner'''
               message: selection.type Poisson requires privacy.differentialPrivacy with unit Learner; otherwise, use Random
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Learner'' || self.protocol.type == ''Synchronous'' && (!has(self.protocol.synchronous) || ((!has(self.protocol.synchronous.overSelect)
-                || self.protocol.synchronous.overSelect == 0) && (!has(self.protocol.synchronous.lateUpdates) || self.protocol.synchronous.lateUpdates
-                == ''Drop'')))'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Learner'') || self.protocol.type == ''Synchronous'' && !(has(self.protocol.synchronous) && has(self.protocol.synchronous.overSelect)
+                && double(self.protocol.synchronous.overSelect) > 0.0) && !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
+                && self.protocol.synchronous.lateUpdates == ''NextRound'')'
               message: 'privacy.differentialPrivacy with unit Learner requires protocol Synchronous without overSelect and
                 late updates: one learner must not decide whether another one counts'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Learner'' || self.aggregation.rule == ''FedAvg'' && self.aggregation.weighting == ''Participants'' &&
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Learner'') || self.aggregation.rule == ''FedAvg'' && self.aggregation.weighting == ''Participants'' &&
                 !has(self.aggregation.clipNorm) && self.aggregation.keepUpdates == 0'
               message: 'privacy.differentialPrivacy with unit Learner requires aggregation.rule FedAvg and weighting Participants,
                 without aggregation.clipNorm and keepUpdates: the noise hides one update of privacy.differentialPrivacy.clipNorm
                 in a sum with equal weights'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Learner'' || !has(self.privacy.secureAggregation)'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Learner'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
               message: 'privacy.differentialPrivacy with unit Learner requires no secureAggregation: the controller clips
                 each update'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Learner'' || (!has(self.evaluation.localBaseline) || !self.evaluation.localBaseline) && (!has(self.termination.targetMetric)
-                || self.termination.targetMetric.source == ''Evaluators'') && (!has(self.termination.plateau) || self.termination.plateau.source
-                == ''Evaluators'')'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Learner'') || (!(self.evaluation.localBaseline == true) && (!has(self.termination.targetMetric) || has(self.termination.targetMetric)
+                && self.termination.targetMetric.source == ''Evaluators'')) && (!has(self.termination.plateau) || has(self.termination.plateau)
+                && self.termination.plateau.source == ''Evaluators'')'
               message: 'privacy.differentialPrivacy with unit Learner requires source Evaluators in targetMetric and plateau,
                 and no localBaseline: learners evaluate only the last version, because their metrics would name the participants'
             - rule: has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == 'metisfl_learner.script.learner:ScriptLearner')
               message: set either learner.entrypoint, the class of your learner, or learner.command, which starts your script,
                 or analyses
-            - rule: '!has(self.learner.command) || !(has(self.learner.sameCode) && self.learner.sameCode)'
+            - rule: '!(has(self.learner.command) && has(self.learner.sameCode) && self.learner.sameCode == true)'
               message: 'learner.command cannot be combined with learner.sameCode: the files that a script uses are not known'
-            - rule: '!has(self.learner.command) || !(self.evaluation.localBaseline)'
+            - rule: '!(has(self.learner.command) && self.evaluation.localBaseline == true)'
               message: 'learner.command cannot be combined with evaluation.localBaseline: it would start the script twice'
-            - rule: '!has(self.learner.command) || !(has(self.table))'
+            - rule: '!(has(self.learner.command) && has(self.table))'
               message: 'learner.command cannot be combined with table: only a class can read it'
-            - rule: '!has(self.learner.command) || !(double(self.training.proximalMu) > 0.0)'
+            - rule: '!(has(self.learner.command) && double(self.training.proximalMu) > 0.0)'
               message: 'learner.command cannot be combined with training.proximalMu: it changes each step of training, and
                 a script has its own loop'
-            - rule: '!has(self.learner.command) || !(self.aggregation.rule == ''Scaffold'')'
+            - rule: '!(has(self.learner.command) && self.aggregation.rule == ''Scaffold'')'
               message: 'learner.command cannot be combined with aggregation.rule Scaffold: it changes each step of training,
                 and a script has its own loop'
-            - rule: '!has(self.learner.command) || !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
-                != ''Learner'')'
+            - rule: '!(has(self.learner.command) && has(self.privacy) && has(self.privacy.differentialPrivacy) && !(has(self.privacy)
+                && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == ''Learner''))'
               message: 'learner.command cannot be combined with privacy.differentialPrivacy with unit Example or Person: it
                 changes each step of training, and a script has its own loop'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.entrypoint) && !has(a.errors)
@@ -2872,33 +2880,33 @@ spec:
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || !has(a.family) || a.family
                 != ''Poisson'')'
               message: the family of an analysis of type BoostedTrees is Binomial or Gaussian
-            - rule: '!has(self.analyses) || (has(self.table))'
+            - rule: '!has(self.analyses) || has(self.table)'
               message: analyses require table, which declares their columns
-            - rule: '!has(self.analyses) || (!has(self.learner.command) && (has(self.parent) || self.learner.entrypoint in
-                [''metisfl_learner.script.learner:ScriptLearner'', ''metisfl_learner.adapters.statistics:StatisticsLearner'']))'
+            - rule: '!(has(self.analyses) && (has(self.learner.command) || !(has(self.parent) || self.learner.entrypoint in
+                [''metisfl_learner.script.learner:ScriptLearner'', ''metisfl_learner.adapters.statistics:StatisticsLearner''])))'
               message: 'analyses cannot be combined with learner.entrypoint or learner.command: a federation either analyses
                 or trains'
-            - rule: '!has(self.analyses) || (!has(self.table) || self.table.statistics != ''Only'')'
+            - rule: '!(has(self.analyses) && has(self.table) && self.table.statistics == ''Only'')'
               message: 'analyses cannot be combined with table.statistics Only: use an analysis of type Table, or another
                 federation'
-            - rule: '!has(self.analyses) || (!has(self.privacy) || !has(self.privacy.differentialPrivacy))'
+            - rule: '!(has(self.analyses) && has(self.privacy) && has(self.privacy.differentialPrivacy))'
               message: 'analyses cannot be combined with privacy.differentialPrivacy: their sums are exact, and have no noise'
-            - rule: '!has(self.analyses) || ((!has(self.privacy) || !has(self.privacy.secureAggregation) || self.privacy.secureAggregation.type
-                != ''Ckks'') && self.topology.type != ''Swarm'')'
+            - rule: '!(has(self.analyses) && (has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type
+                == ''Ckks'' || self.topology.type == ''Swarm''))'
               message: 'analyses cannot be combined with Ckks or topology Swarm: the controller must read the totals; use
                 privacy.secureAggregation of type Masks'
-            - rule: '!has(self.analyses) || (self.initialModel.from == ''FirstLearner'' && !has(self.tracking) && self.learnerGroups.all(g,
-                !has(g.role) || g.role != ''Evaluator''))'
+            - rule: '!(has(self.analyses) && (!(self.initialModel.from == ''FirstLearner'') || has(self.tracking) || (self.learnerGroups.exists(g,
+                has(g.role) && g.role == ''Evaluator''))))'
               message: 'analyses cannot be combined with initialModel, tracking or groups of role Evaluator: there are no
                 versions of a model'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Example'' || self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
-                && g.role == ''Evaluator''))'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Example'') || (self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
+                && g.role == ''Evaluator'')))'
               message: 'privacy.differentialPrivacy with unit Example requires storage in each learner group that trains in
                 pods: a new pod must know what its predecessor has spent; add `storage: {}`'
-            - rule: '!has(self.privacy) || !has(self.privacy.differentialPrivacy) || self.privacy.differentialPrivacy.unit
-                != ''Person'' || self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
-                && g.role == ''Evaluator''))'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
+                == ''Person'') || (self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
+                && g.role == ''Evaluator'')))'
               message: 'privacy.differentialPrivacy with unit Person requires storage in each learner group that trains in
                 pods: a new pod must know what its predecessor has spent; add `storage: {}`'
             - rule: has(self.managedBy) == has(oldSelf.managedBy) && (!has(self.managedBy) || self.managedBy == oldSelf.managedBy)

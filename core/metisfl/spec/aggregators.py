@@ -5,21 +5,21 @@ An aggregator is a learner of one federation, its parent, and the controller of 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from pydantic import Field
 
 from metisfl.spec.aggregation import Weighting
-from metisfl.spec.aggregation_rules import properties_of, rules_that
-from metisfl.spec.conditions import Json
-from metisfl.spec.constraint import Constraint
+from metisfl.spec.aggregation_rules import rules_that
+from metisfl.spec.conditions import Condition, Json, equals, has, one_of
+from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.fields import GroupName, ObjectName, SpecModel
-from metisfl.spec.overlap import NO_OVERLAP, has_overlap
-from metisfl.spec.privacy import NOT_CKKS, is_ckks
-from metisfl.spec.protocol import ProtocolType
-from metisfl.spec.topology import NOT_SWARM, is_swarm
+from metisfl.spec.groups import AGGREGATED
+from metisfl.spec.overlap import OVERLAP
+from metisfl.spec.privacy import CKKS
+from metisfl.spec.protocol import SEMI_SYNCHRONOUS
+from metisfl.spec.topology import SWARM
+from metisfl.spec.training import LOCAL_BASELINE
 
 if TYPE_CHECKING:
     from metisfl.spec.federation import FederationSpec
@@ -62,84 +62,50 @@ class ParentSpec(SpecModel):
     """Partition of the parent's data that the learners divide among themselves."""
 
 
-@dataclass(frozen=True)
-class _Condition:
+class _Requirement(NamedTuple):
     """What a federation must be like for updates to come as the means of several learners' updates."""
 
     what: str
     why: str
-    holds: Callable[[Json], bool]
-    cel: str
+    condition: Condition
 
 
 _OF_MEANS = rules_that(lambda rule: rule.of_means)
 
-CONDITIONS = (
-    _Condition(
+_REQUIREMENTS = (
+    _Requirement(
         f"aggregation.rule {', '.join(_OF_MEANS[:-1])} or {_OF_MEANS[-1]}",
         "other rules use the updates of single learners, and an aggregator sends their mean",
-        lambda spec: properties_of(spec.get("aggregation", {})).of_means,
-        f"self.aggregation.rule in {list(_OF_MEANS)}",
+        one_of("aggregation.rule", _OF_MEANS),
     ),
-    _Condition(
+    _Requirement(
         "aggregation.weighting TrainingExamples",
         "an aggregator's update counts by the examples of all its learners",
-        lambda spec: (
-            spec.get("aggregation", {}).get("weighting", Weighting.TRAINING_EXAMPLES) == Weighting.TRAINING_EXAMPLES
-        ),
-        f"self.aggregation.weighting == '{Weighting.TRAINING_EXAMPLES}'",
+        equals("aggregation.weighting", Weighting.TRAINING_EXAMPLES),
     ),
-    _Condition(
+    _Requirement(
         "protocol Synchronous or Asynchronous",
         "with SemiSynchronous, the controller sets the number of batches of each learner",
-        lambda spec: spec.get("protocol", {}).get("type") != ProtocolType.SEMI_SYNCHRONOUS,
-        f"self.protocol.type != '{ProtocolType.SEMI_SYNCHRONOUS}'",
+        ~SEMI_SYNCHRONOUS,
     ),
-    _Condition(
-        "protocol.synchronous.overlap false",
-        "a group begins its round when the parent's version arrives",
-        lambda spec: not has_overlap(spec),
-        NO_OVERLAP,
+    _Requirement(
+        "protocol.synchronous.overlap false", "a group begins its round when the parent's version arrives", ~OVERLAP
     ),
-    _Condition(
-        "evaluation.localBaseline false",
-        "an aggregator has no data of its own",
-        lambda spec: not spec.get("evaluation", {}).get("localBaseline", False),
-        "(!has(self.evaluation.localBaseline) || !self.evaluation.localBaseline)",
-    ),
-    _Condition(
-        "topology Central",
-        "an aggregator's controller must read the models",
-        lambda spec: not is_swarm(spec),
-        NOT_SWARM,
-    ),
-    _Condition(
-        "no privacy.secureAggregation of type Ckks",
-        "an aggregator's controller must read the models",
-        lambda spec: not is_ckks(spec),
-        NOT_CKKS,
-    ),
+    _Requirement("evaluation.localBaseline false", "an aggregator has no data of its own", ~LOCAL_BASELINE),
+    _Requirement("topology Central", "an aggregator's controller must read the models", ~SWARM),
+    _Requirement("no privacy.secureAggregation of type Ckks", "an aggregator's controller must read the models", ~CKKS),
 )
 
 
 def why_no_aggregators(spec: FederationSpec) -> str | None:
     """Why learners of this federation cannot be aggregators, and what to do; None if they can."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
-    broken = next((condition for condition in CONDITIONS if not condition.holds(document)), None)
+    broken = next((each for each in _REQUIREMENTS if not each.condition.holds(document)), None)
     return None if broken is None else f"aggregators require {broken.what}: {broken.why}"
 
 
 def _aggregated(spec: Json) -> list[Json]:
     return [group for group in spec["learnerGroups"] if "aggregator" in group]
-
-
-def _only_if_aggregated(condition: _Condition) -> Constraint:
-    return Constraint(
-        path=("spec",),
-        message=f"learnerGroups[].aggregator requires {condition.what}: {condition.why}",
-        holds=lambda spec: not _aggregated(spec) or condition.holds(spec),
-        cel=f"!self.learnerGroups.exists(g, has(g.aggregator)) || {condition.cel}",
-    )
 
 
 def _groups_can_have_one(spec: Json) -> bool:
@@ -159,6 +125,8 @@ def _names_fit(federation: Json) -> bool:
     )
 
 
+_AGGREGATOR = Setting("learnerGroups[].aggregator", AGGREGATED)
+
 CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=(),
@@ -176,11 +144,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         cel="self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && "
         f"(!has(g.role) || g.role == 'Learner') && (!has(g.replicas) || g.replicas <= {MAX_AGGREGATORS})))",
     ),
-    Constraint(
-        path=("spec",),
-        message="controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead",
-        holds=lambda spec: "parent" in spec or "aggregatorResources" not in spec.get("controller", {}),
-        cel="has(self.parent) || !has(self.controller) || !has(self.controller.aggregatorResources)",
+    require(
+        has("controller.aggregatorResources").implies(has("parent")),
+        "controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead",
     ),
-    *map(_only_if_aggregated, CONDITIONS),
+    *(_AGGREGATOR.requires(*each) for each in _REQUIREMENTS),
 )

@@ -2,103 +2,65 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from metisfl.spec.aggregation_rules import AggregationRule
-from metisfl.spec.conditions import Json
-from metisfl.spec.constraint import Constraint
-from metisfl.spec.privacy import NOT_CKKS, SecureAggregationSpec, is_ckks
-from metisfl.spec.protocol import LateUpdates, ProtocolType
-from metisfl.spec.server_optimizer import ServerOptimizerType
-from metisfl.spec.topology import NOT_SWARM, is_swarm
-from metisfl.spec.transport import CodecName
+from metisfl.spec.conditions import equals, has, one_of, twins, value_at
+from metisfl.spec.constraint import Constraint, Setting, require
+from metisfl.spec.privacy import CKKS, SecureAggregationSpec
+from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
+from metisfl.spec.server_optimizer import NO_OPTIMIZER
+from metisfl.spec.topology import SWARM
+from metisfl.spec.transport import FLOAT32
 
-_RULES = [AggregationRule.FED_AVG.value, AggregationRule.FED_STRIDE.value]
+_RULES = (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE)
 _CLIPPING_RANGE = SecureAggregationSpec().clipping_range
-_NO_KEY_SECRET = "!has(self.security) || !has(self.security.modelKeySecretRef)"
-
-
-def _at(spec: Json, path: str) -> Any:
-    """The value of a field; None if it is not set."""
-    key, _, rest = path.partition(".")
-    return _at(spec.get(key, {}), rest) if rest else spec.get(key)
-
-
-def _ckks_requires(what: str, reason: str, holds: Callable[[Json], bool], cel: str) -> Constraint:
-    return Constraint(
-        path=("spec",),
-        message=f"privacy.secureAggregation.type Ckks requires {what}: {reason}",
-        holds=lambda spec: not is_ckks(spec) or holds(spec),
-        cel=f"{NOT_CKKS} || {cel}",
-    )
+_KEY_SECRET = "security.modelKeySecretRef"
+_CKKS = Setting("privacy.secureAggregation.type Ckks", CKKS)
 
 
 def _is_not_key_secret(path: str) -> Constraint:
     """The controller gets all entries of the Secret that this field refers to."""
-    parts = path.split(".")
-    absent = " || ".join(f"!has(self.{'.'.join(parts[: count + 1])})" for count in range(len(parts)))
-    return Constraint(
-        path=("spec",),
-        message=f"security.modelKeySecretRef and {path} must name different Secrets: the controller gets the latter",
-        holds=lambda spec: _at(spec, path) is None or _at(spec, path) != _at(spec, "security.modelKeySecretRef"),
-        cel=f"{_NO_KEY_SECRET} || {absent} || self.{path}.name != self.security.modelKeySecretRef.name",
+    same_name = twins(
+        lambda spec: value_at(spec, path.split(".")) == spec["security"]["modelKeySecretRef"],
+        f"self.{path}.name == self.{_KEY_SECRET}.name",
+    )
+    return require(
+        ~(has(_KEY_SECRET) & has(path) & same_name),
+        f"{_KEY_SECRET} and {path} must name different Secrets: the controller gets the latter",
     )
 
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    _ckks_requires(
-        "protocol Synchronous or SemiSynchronous",
-        "a version is the sum of one round's models",
-        lambda spec: _at(spec, "protocol.type") != ProtocolType.ASYNCHRONOUS,
-        f"self.protocol.type != '{ProtocolType.ASYNCHRONOUS}'",
+    _CKKS.requires(
+        "protocol Synchronous or SemiSynchronous", "a version is the sum of one round's models", ~ASYNCHRONOUS
     ),
-    _ckks_requires(
+    _CKKS.requires(
         "protocol.synchronous.lateUpdates Drop",
         "the controller cannot apply a late update to a newer version",
-        lambda spec: _at(spec, "protocol.synchronous.lateUpdates") != LateUpdates.NEXT_ROUND,
-        "!has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates) || "
-        f"self.protocol.synchronous.lateUpdates != '{LateUpdates.NEXT_ROUND}'",
+        ~LATE_UPDATES,
     ),
-    _ckks_requires(
+    _CKKS.requires(
         f"aggregation.rule {' or '.join(_RULES)}",
         "the controller can only add encrypted models",
-        lambda spec: _at(spec, "aggregation.rule") in (None, *_RULES),
-        f"self.aggregation.rule in {_RULES}",
+        one_of("aggregation.rule", _RULES),
     ),
-    _ckks_requires(
+    _CKKS.requires(
         "aggregation.serverOptimizer.type None and no aggregation.clipNorm",
         "the controller can read neither the model nor the updates",
-        lambda spec: (
-            _at(spec, "aggregation.serverOptimizer.type") in (None, ServerOptimizerType.NONE)
-            and _at(spec, "aggregation.clipNorm") is None
-        ),
-        f"(self.aggregation.serverOptimizer.type == '{ServerOptimizerType.NONE}' && !has(self.aggregation.clipNorm))",
+        NO_OPTIMIZER & ~has("aggregation.clipNorm"),
     ),
-    _ckks_requires(
-        "transport.codec Float32",
-        "encrypted values always have the same size",
-        lambda spec: _at(spec, "transport.codec") in (None, CodecName.FLOAT32),
-        f"self.transport.codec == '{CodecName.FLOAT32}'",
-    ),
-    _ckks_requires(
+    _CKKS.requires("transport.codec Float32", "encrypted values always have the same size", FLOAT32),
+    _CKKS.requires(
         "the default clippingRange",
         "only masks clip values",
-        lambda spec: _at(spec, "privacy.secureAggregation.clippingRange") in (None, _CLIPPING_RANGE),
-        f"self.privacy.secureAggregation.clippingRange == '{_CLIPPING_RANGE}'",
+        equals("privacy.secureAggregation.clippingRange", _CLIPPING_RANGE),
     ),
-    _ckks_requires(
-        "no parent",
-        "the controller of a group must read the models that it exchanges with its parent",
-        lambda spec: "parent" not in spec,
-        "!has(self.parent)",
+    _CKKS.requires(
+        "no parent", "the controller of a group must read the models that it exchanges with its parent", ~has("parent")
     ),
-    Constraint(
-        path=("spec",),
-        message="security.modelKeySecretRef requires privacy.secureAggregation.type Ckks or topology.type Swarm: "
+    require(
+        has(_KEY_SECRET).implies(CKKS | SWARM),
+        "security.modelKeySecretRef requires privacy.secureAggregation.type Ckks or topology.type Swarm: "
         "a key alone encrypts nothing",
-        holds=lambda spec: _at(spec, "security.modelKeySecretRef") is None or is_ckks(spec) or is_swarm(spec),
-        cel=f"{_NO_KEY_SECRET} || !{NOT_CKKS} || !({NOT_SWARM})",
     ),
     _is_not_key_secret("output.secretRef"),
     _is_not_key_secret("tracking.mlflow.secretRef"),

@@ -206,8 +206,11 @@ ONLY_EVALUATORS = f"self.learnerGroups.all(g, {_EVALUATES})"
 _MEMBERS = f"({ONLY_EVALUATORS} ? self.learnerGroups.map(g, {_ANY_SIZE}).sum() : {SUM_OF_SIZES})"
 _NO_POD_FIELDS = " && ".join(f"!has(g.{field})" for field in _POD_FIELDS)
 
-_BY_EVALUATORS = equals("termination.targetMetric.source", MetricSource.EVALUATORS) | equals(
-    "termination.plateau.source", MetricSource.EVALUATORS
+_TARGET_BY_EVALUATORS = equals("termination.targetMetric.source", MetricSource.EVALUATORS)
+_PLATEAU_BY_EVALUATORS = equals("termination.plateau.source", MetricSource.EVALUATORS)
+AGGREGATED = twins(
+    lambda spec: any("aggregator" in group for group in spec["learnerGroups"]),
+    "self.learnerGroups.exists(g, has(g.aggregator))",
 )
 HAS_EVALUATORS = twins(
     lambda spec: any(group.get("role") == Role.EVALUATOR for group in spec["learnerGroups"]),
@@ -244,7 +247,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         cel=f"!has(self.learner.partitions) || {SUM_OF_SIZES} <= self.learner.partitions",
     ),
     require(
-        _BY_EVALUATORS.implies(HAS_EVALUATORS),
+        (_TARGET_BY_EVALUATORS | _PLATEAU_BY_EVALUATORS).implies(HAS_EVALUATORS),
         "source Evaluators in termination requires a learner group with role Evaluator",
     ),
     Constraint(

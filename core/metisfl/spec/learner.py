@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Annotated
 
 from pydantic import Field, StringConstraints
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.spec.conditions import Json
-from metisfl.spec.constraint import Constraint
+from metisfl.spec.conditions import above, equals, has
+from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, SpecModel
+from metisfl.spec.privacy import NOISE_AT_LEARNERS
+from metisfl.spec.training import LOCAL_BASELINE
 
 
 class SourceRef(SpecModel):
@@ -57,63 +58,21 @@ class LearnerSpec(SpecModel):
     version that they train or evaluate."""
 
 
-def _not_with_command(what: str, reason: str, is_set: Callable[[Json], object], cel: str) -> Constraint:
-    """`is_set` and `cel` judge `spec`."""
-    return Constraint(
-        path=("spec",),
-        message=f"learner.command cannot be combined with {what}: {reason}",
-        holds=lambda spec: "command" not in spec["learner"] or not is_set(spec),
-        cel=f"!has(self.learner.command) || !({cel})",
-    )
-
-
-def _trains_privately(spec: Json) -> bool:
-    settings = spec.get("privacy", {}).get("differentialPrivacy")
-    return settings is not None and settings.get("unit", "Example") != "Learner"
-
-
+_COMMAND = Setting("learner.command", has("learner.command"))
 _OWN_LOOP = "it changes each step of training, and a script has its own loop"
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    Constraint(
-        path=("spec",),
-        message="set either learner.entrypoint, the class of your learner, or learner.command, which starts your "
+    require(
+        has("analyses") | has("learner.command").exactly_if(equals("learner.entrypoint", SCRIPT)),
+        "set either learner.entrypoint, the class of your learner, or learner.command, which starts your "
         "script, or analyses",
-        holds=lambda spec: (
-            "analyses" in spec or ("command" in spec["learner"]) == (spec["learner"]["entrypoint"] == SCRIPT)
-        ),
-        cel=f"has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == '{SCRIPT}')",
     ),
-    _not_with_command(
-        "learner.sameCode",
-        "the files that a script uses are not known",
-        lambda spec: spec["learner"].get("sameCode"),
-        "has(self.learner.sameCode) && self.learner.sameCode",
+    _COMMAND.excludes(
+        "learner.sameCode", "the files that a script uses are not known", equals("learner.sameCode", True)
     ),
-    _not_with_command(
-        "evaluation.localBaseline",
-        "it would start the script twice",
-        lambda spec: spec.get("evaluation", {}).get("localBaseline"),
-        "self.evaluation.localBaseline",
-    ),
-    _not_with_command("table", "only a class can read it", lambda spec: "table" in spec, "has(self.table)"),
-    _not_with_command(
-        "training.proximalMu",
-        _OWN_LOOP,
-        lambda spec: float(spec.get("training", {}).get("proximalMu", 0)),
-        "double(self.training.proximalMu) > 0.0",
-    ),
-    _not_with_command(
-        "aggregation.rule Scaffold",
-        _OWN_LOOP,
-        lambda spec: spec.get("aggregation", {}).get("rule") == "Scaffold",
-        "self.aggregation.rule == 'Scaffold'",
-    ),
-    _not_with_command(
-        "privacy.differentialPrivacy with unit Example or Person",
-        _OWN_LOOP,
-        _trains_privately,
-        "has(self.privacy) && has(self.privacy.differentialPrivacy) && "
-        "self.privacy.differentialPrivacy.unit != 'Learner'",
-    ),
+    _COMMAND.excludes("evaluation.localBaseline", "it would start the script twice", LOCAL_BASELINE),
+    _COMMAND.excludes("table", "only a class can read it", has("table")),
+    _COMMAND.excludes("training.proximalMu", _OWN_LOOP, above("training.proximalMu", 0)),
+    _COMMAND.excludes("aggregation.rule Scaffold", _OWN_LOOP, equals("aggregation.rule", "Scaffold")),
+    _COMMAND.excludes("privacy.differentialPrivacy with unit Example or Person", _OWN_LOOP, NOISE_AT_LEARNERS),
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from enum import StrEnum
 from typing import Annotated
 
@@ -10,12 +9,12 @@ from pydantic import Field
 
 from metisfl.spec import groups, participants
 from metisfl.spec.aggregation import Weighting
-from metisfl.spec.aggregation_rules import properties_of, rules_that
-from metisfl.spec.conditions import Json
-from metisfl.spec.constraint import Constraint
+from metisfl.spec.aggregation_rules import rules_that
+from metisfl.spec.conditions import Json, equals, has, one_of, twins
+from metisfl.spec.constraint import Constraint, Setting
 from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
-from metisfl.spec.protocol import LateUpdates, ProtocolType
-from metisfl.spec.transport import CodecName
+from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
+from metisfl.spec.transport import FLOAT32
 
 MAX_LEARNERS = 1000
 """With masks, the controller sends everybody's keys to everybody. With CKKS, larger sums would not be exact."""
@@ -107,35 +106,6 @@ class PrivacySpec(SpecModel):
     """Train with differential privacy, within a budget."""
 
 
-def is_ckks(spec: Json) -> bool:
-    return bool(spec.get("privacy", {}).get("secureAggregation", {}).get("type") == SecureAggregationType.CKKS)
-
-
-_NOT_SET = "!has(self.privacy) || !has(self.privacy.secureAggregation)"
-NOT_CKKS = f"({_NOT_SET} || self.privacy.secureAggregation.type != '{SecureAggregationType.CKKS}')"
-
-
-def _requires(what: str, reason: str, holds: Callable[[Json], bool], cel: str, *, setting: str = "") -> Constraint:
-    """`holds` and `cel` judge `spec` where it has secure aggregation. `setting` follows its name in the message."""
-    return Constraint(
-        path=("spec",),
-        message=f"privacy.secureAggregation{setting} requires {what}: {reason}",
-        holds=lambda spec: "secureAggregation" not in spec.get("privacy", {}) or holds(spec),
-        cel=f"{_NOT_SET} || {cel}",
-    )
-
-
-def _masks_require(what: str, reason: str, holds: Callable[[Json], bool], cel: str) -> Constraint:
-    """`metisfl.spec.encryption` has the constraints for CKKS."""
-    return _requires(
-        what, reason, lambda spec: is_ckks(spec) or holds(spec), f"!{NOT_CKKS} || {cel}", setting=".type Masks"
-    )
-
-
-def _late_updates(spec: Json) -> str:
-    return str(spec.get("protocol", {}).get("synchronous", {}).get("lateUpdates", LateUpdates.DROP))
-
-
 def _min_contributors(spec: Json) -> int:
     needed: int = spec["privacy"]["secureAggregation"].get("minContributors", 3)
     return needed
@@ -146,73 +116,65 @@ def _selection_suffices(spec: Json) -> bool:
     return participants.suffice(spec, needed) and participants.per_group_suffices(spec, needed)
 
 
-def _aggregated(spec: Json) -> bool:
-    return any("aggregator" in group for group in spec["learnerGroups"])
-
-
 def _groups_suffice(spec: Json) -> bool:
     """Updates are masked within groups, so each must be large enough."""
     training = (group for group in spec["learnerGroups"] if group.get("role", "Learner") == "Learner")
     return all(group.get("aggregator", {"learners": 0})["learners"] >= _min_contributors(spec) for group in training)
 
 
-_AGGREGATED = "self.learnerGroups.exists(g, has(g.aggregator))"
-_GROUPS_SUFFICE = (
+_GROUPS_SUFFICE = twins(
+    _groups_suffice,
     "self.learnerGroups.all(g, (has(g.role) && g.role == 'Evaluator') || (has(g.aggregator) && "
-    "g.aggregator.learners >= self.privacy.secureAggregation.minContributors))"
+    "g.aggregator.learners >= self.privacy.secureAggregation.minContributors))",
+)
+_SELECTION_SUFFICES = twins(
+    _selection_suffices,
+    "[self.privacy.secureAggregation.minContributors].all(needed, "
+    f"{participants.SUFFICE} && {participants.PER_GROUP_SUFFICES})",
 )
 _MASKABLE = rules_that(lambda rule: rule.sum_is_enough)
 
+SECURE_AGGREGATION = has("privacy.secureAggregation")
+CKKS = equals("privacy.secureAggregation.type", SecureAggregationType.CKKS)
+DIFFERENTIAL_PRIVACY = has("privacy.differentialPrivacy")
+NOISE_AT_CONTROLLER = equals("privacy.differentialPrivacy.unit", PrivacyUnit.LEARNER)
+NOISE_AT_LEARNERS = DIFFERENTIAL_PRIVACY & ~NOISE_AT_CONTROLLER
+
+_SECURE = Setting("privacy.secureAggregation", SECURE_AGGREGATION)
+# `metisfl.spec.encryption` has the constraints for CKKS.
+_MASKS = Setting("privacy.secureAggregation.type Masks", SECURE_AGGREGATION & ~CKKS)
+
 CONSTRAINTS: tuple[Constraint, ...] = (
-    _masks_require(
-        "protocol Synchronous or SemiSynchronous",
-        "masks cancel out only in the sum of a whole round",
-        lambda spec: spec.get("protocol", {}).get("type") != ProtocolType.ASYNCHRONOUS,
-        f"self.protocol.type != '{ProtocolType.ASYNCHRONOUS}'",
+    _MASKS.requires(
+        "protocol Synchronous or SemiSynchronous", "masks cancel out only in the sum of a whole round", ~ASYNCHRONOUS
     ),
-    _masks_require(
+    _MASKS.requires(
         "protocol.synchronous.lateUpdates Drop",
         "the masks of an update do not fit into the next round's sum",
-        lambda spec: _late_updates(spec) != LateUpdates.NEXT_ROUND,
-        "!has(self.protocol.synchronous) || !has(self.protocol.synchronous.lateUpdates) || "
-        f"self.protocol.synchronous.lateUpdates != '{LateUpdates.NEXT_ROUND}'",
+        ~LATE_UPDATES,
     ),
-    _masks_require(
+    _MASKS.requires(
         f"aggregation.rule {', '.join(_MASKABLE[:-1])} or {_MASKABLE[-1]}",
         "other rules use single updates, and the controller learns only their sum",
-        lambda spec: properties_of(spec.get("aggregation", {})).sum_is_enough,
-        f"self.aggregation.rule in {list(_MASKABLE)}",
+        one_of("aggregation.rule", _MASKABLE),
     ),
-    _masks_require(
+    _MASKS.requires(
         "aggregation.weighting TrainingExamples or Participants",
         "learners weight their updates themselves, and the largest weight must be known before they are trained",
-        lambda spec: spec.get("aggregation", {}).get("weighting") != Weighting.COMPLETED_BATCHES,
-        f"self.aggregation.weighting != '{Weighting.COMPLETED_BATCHES}'",
+        ~equals("aggregation.weighting", Weighting.COMPLETED_BATCHES),
     ),
-    _requires(
-        "aggregation.keepUpdates 0",
-        "the controller cannot read the updates",
-        lambda spec: not spec.get("aggregation", {}).get("keepUpdates"),
-        "self.aggregation.keepUpdates == 0",
+    _SECURE.requires(
+        "aggregation.keepUpdates 0", "the controller cannot read the updates", equals("aggregation.keepUpdates", 0)
     ),
-    _masks_require(
-        "transport.codec Float32",
-        "masked values always have 32 bits",
-        lambda spec: spec.get("transport", {}).get("codec", CodecName.FLOAT32) == CodecName.FLOAT32,
-        f"self.transport.codec == '{CodecName.FLOAT32}'",
-    ),
-    _requires(
+    _MASKS.requires("transport.codec Float32", "masked values always have 32 bits", FLOAT32),
+    _SECURE.requires(
         "minContributors learners in each round",
         "add learners, select more of them, or reduce minContributors",
-        lambda spec: _groups_suffice(spec) if _aggregated(spec) else _selection_suffices(spec),
-        f"({_AGGREGATED} ? {_GROUPS_SUFFICE} : "
-        "[self.privacy.secureAggregation.minContributors].all(needed, "
-        f"{participants.SUFFICE} && {participants.PER_GROUP_SUFFICES}))",
+        (groups.AGGREGATED & _GROUPS_SUFFICE) | (~groups.AGGREGATED & _SELECTION_SUFFICES),
     ),
-    _requires(
+    _SECURE.requires(
         f"at most {MAX_LEARNERS} learners",
         "with masks, each receives the keys of all others in every round; with CKKS, larger sums would not be exact",
-        lambda spec: groups.total_size(spec) <= MAX_LEARNERS,
-        f"{groups.SUM_OF_SIZES} <= {MAX_LEARNERS}",
+        twins(lambda spec: groups.total_size(spec) <= MAX_LEARNERS, f"{groups.SUM_OF_SIZES} <= {MAX_LEARNERS}"),
     ),
 )

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Annotated
 
 from pydantic import Field, TypeAdapter
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec
-from metisfl.spec.conditions import Json
-from metisfl.spec.constraint import Constraint
-from metisfl.spec.privacy import NOT_CKKS, is_ckks
+from metisfl.spec.conditions import equals, has, one_of
+from metisfl.spec.constraint import Constraint, Setting, require
+from metisfl.spec.groups import HAS_EVALUATORS
+from metisfl.spec.privacy import CKKS, DIFFERENTIAL_PRIVACY
 from metisfl.spec.table import TableSpec
-from metisfl.spec.topology import NOT_SWARM, is_swarm
+from metisfl.spec.topology import SWARM
 
 ENTRYPOINT = "metisfl_learner.adapters.statistics:StatisticsLearner"
 """The class of learners in a federation with analyses. Release 0.2 has it too, so its learners get as far as Join, and
@@ -49,53 +50,30 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str
         yield from entry.problems(table)
 
 
-def _requires(message: str, holds: Callable[[Json], bool], cel: str) -> Constraint:
-    """`holds` and `cel` judge `spec`."""
-    return Constraint(
-        path=("spec",),
-        message=f"analyses {message}",
-        holds=lambda spec: "analyses" not in spec or holds(spec),
-        cel=f"!has(self.analyses) || ({cel})",
-    )
-
-
-def _has_no_code(spec: Json) -> bool:
-    learner = spec["learner"]
-    # An external site chooses the class of its group's learners.
-    return "command" not in learner and ("parent" in spec or learner["entrypoint"] in (SCRIPT, ENTRYPOINT))
-
+_ANALYSES = Setting("analyses", has("analyses"))
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    _requires("require table, which declares their columns", lambda spec: "table" in spec, "has(self.table)"),
-    _requires(
-        "cannot be combined with learner.entrypoint or learner.command: a federation either analyses or trains",
-        _has_no_code,
-        f"!has(self.learner.command) && (has(self.parent) || self.learner.entrypoint in {[SCRIPT, ENTRYPOINT]})",
+    require(has("analyses").implies(has("table")), "analyses require table, which declares their columns"),
+    _ANALYSES.excludes(
+        "learner.entrypoint or learner.command",
+        "a federation either analyses or trains",
+        # An external site chooses the class of its group's learners.
+        has("learner.command") | ~(has("parent") | one_of("learner.entrypoint", (SCRIPT, ENTRYPOINT))),
     ),
-    _requires(
-        "cannot be combined with table.statistics Only: use an analysis of type Table, or another federation",
-        lambda spec: spec.get("table", {}).get("statistics") != "Only",
-        "!has(self.table) || self.table.statistics != 'Only'",
+    _ANALYSES.excludes(
+        "table.statistics Only",
+        "use an analysis of type Table, or another federation",
+        equals("table.statistics", "Only"),
     ),
-    _requires(
-        "cannot be combined with privacy.differentialPrivacy: their sums are exact, and have no noise",
-        lambda spec: "differentialPrivacy" not in spec.get("privacy", {}),
-        "!has(self.privacy) || !has(self.privacy.differentialPrivacy)",
+    _ANALYSES.excludes("privacy.differentialPrivacy", "their sums are exact, and have no noise", DIFFERENTIAL_PRIVACY),
+    _ANALYSES.excludes(
+        "Ckks or topology Swarm",
+        "the controller must read the totals; use privacy.secureAggregation of type Masks",
+        CKKS | SWARM,
     ),
-    _requires(
-        "cannot be combined with Ckks or topology Swarm: the controller must read the totals; use "
-        "privacy.secureAggregation of type Masks",
-        lambda spec: not is_ckks(spec) and not is_swarm(spec),
-        f"{NOT_CKKS} && {NOT_SWARM}",
-    ),
-    _requires(
-        "cannot be combined with initialModel, tracking or groups of role Evaluator: there are no versions of a model",
-        lambda spec: (
-            spec.get("initialModel", {}).get("from", "FirstLearner") == "FirstLearner"
-            and "tracking" not in spec
-            and all(group.get("role") != "Evaluator" for group in spec["learnerGroups"])
-        ),
-        "self.initialModel.from == 'FirstLearner' && !has(self.tracking) && "
-        "self.learnerGroups.all(g, !has(g.role) || g.role != 'Evaluator')",
+    _ANALYSES.excludes(
+        "initialModel, tracking or groups of role Evaluator",
+        "there are no versions of a model",
+        ~equals("initialModel.from", "FirstLearner") | has("tracking") | HAS_EVALUATORS,
     ),
 )
