@@ -113,6 +113,7 @@ def _run_child(argv: Sequence[str], environment: Mapping[str, str], passed: Coll
     kept = [2, *sorted(passed), os.sysconf("SC_OPEN_MAX")]
     for below, above in pairwise(kept):
         os.closerange(below + 1, above)
+    sys.stdin = open(0, closefd=False)  # noqa: SIM115 - multiprocessing has replaced it with /dev/null
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_DFL)
     _run_module(argv, environment)
