@@ -12,6 +12,7 @@ import pytest
 from tests.integration.controller.conftest import served, settings_of  # noqa: F401 - fixtures
 from tests.integration.released.release import (
     FIRST_RELEASE,
+    FOURTH_RELEASE,
     SECOND_RELEASE,
     THIRD_RELEASE,
     HistoryMissingError,
@@ -33,6 +34,11 @@ def second_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
 @pytest.fixture(scope="session")
 def third_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
     return _unpacked(THIRD_RELEASE, tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def fourth_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    return _unpacked(FOURTH_RELEASE, tmp_path_factory)
 
 
 def _unpacked(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Release:

@@ -14,10 +14,11 @@ from typing import Any
 FIRST_RELEASE = "b126b3d832351c72c03bff2d70c0b935fb3f03f1"
 SECOND_RELEASE = "62cb6b30d58b9f6f952169a62e41914ad651014c"
 THIRD_RELEASE = "a85f540eac681cdcafbcf7e506cad911b8a6796f"
+FOURTH_RELEASE = "63d3b11af4c223186f8e1dfcc292fdebbb5958c6"
 METISFL = (sys.executable, "-m", "metisfl")
 ROOT = Path(__file__).parents[3]
-_PACKAGES = ("core", "controller_service", "learner_image", "operator", "benchmarks")
-"""The simulator of the third release is in `benchmarks`."""
+_PACKAGES = ("core", "controller_service", "learner_image", "operator", "benchmarks", "simulation")
+"""The simulator of the third release is in `benchmarks`, and only later ones have `simulation`."""
 
 
 class HistoryMissingError(Exception):
@@ -54,14 +55,17 @@ def output_of(command: list[str], folder: Path | None = None, environment: dict[
 
 def release_in(folder: Path, commit: str) -> Release:
     """Unpack a release from the history of this repository. Raises HistoryMissingError."""
-    packed = subprocess.run(
-        ["git", "archive", commit, *_PACKAGES, "charts"], cwd=ROOT, capture_output=True, timeout=100, check=False
-    )
-    if packed.returncode != 0:
-        raise HistoryMissingError(
-            f"commit {commit[:7]} is not here; fetch the whole history: {packed.stderr.decode().strip()}"
-        )
-    with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
+
+    def git(*arguments: str) -> bytes:
+        done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, timeout=100, check=False)
+        if done.returncode != 0:
+            raise HistoryMissingError(
+                f"commit {commit[:7]} is not here; fetch the whole history: {done.stderr.decode().strip()}"
+            )
+        return done.stdout
+
+    folders = git("ls-tree", "--name-only", commit, *_PACKAGES, "charts").decode().split()
+    with tarfile.open(fileobj=io.BytesIO(git("archive", commit, *folders))) as archive:
         archive.extractall(folder, filter="data")
     release = Release(folder)
     where = release.run("import metisfl, metisfl_learner; print(metisfl.__file__, metisfl_learner.__file__)")

@@ -15,10 +15,12 @@ import pytest
 import yaml
 from safetensors.numpy import load_file
 
-from tests.integration.released.release import METISFL, ROOT, Release
+from tests.integration.released.release import METISFL, ROOT, Release, unpacked
 from tests.integration.released.step_learner import STEP
+from tests.integration.released.store_fourth import STORED_FOURTH, Machine, write_trial
 from tests.integration.released.store_runs import LEARNER, MASKS
 from tests.integration.released.store_third import CKKS, TABLE, copy_learners, write_tables
+from tests.integration.released.trial import JOIN, check_results, check_trees
 from tests.waiting import until
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
@@ -95,13 +97,14 @@ async def test_learners_of_the_second_release_contribute_to_the_right_mean(
     check_steps(await run_with_sites_of(second_release, spec, tmp_path))
 
 
-async def test_learners_of_the_third_release_add_up_masked_statistics_and_updates(
-    third_release: Release, tmp_path: Path
+@pytest.mark.parametrize("which", ["third_release", "fourth_release"])
+async def test_released_learners_add_up_masked_statistics_and_updates(
+    which: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
     write_tables(tmp_path, learners)
-    check_steps(await run_with_sites_of(third_release, TABLE | MASKS, tmp_path))
+    check_steps(await run_with_sites_of(request.getfixturevalue(which), TABLE | MASKS, tmp_path))
     ages, inputs = [], []
     for learner in learners:
         x, rows = json.loads((tmp_path / f"{learner}.json").read_text())["train"]
@@ -113,14 +116,32 @@ async def test_learners_of_the_third_release_add_up_masked_statistics_and_update
 @pytest.mark.parametrize(
     "spec", [CKKS, pytest.param({"topology": {"type": "Swarm"}}, marks=pytest.mark.slow)], ids=["Ckks", "Swarm"]
 )
-async def test_learners_of_the_third_release_share_a_model_key_with_those_of_today(
-    third_release: Release, spec: dict[str, Any], tmp_path: Path
+@pytest.mark.parametrize("which", ["third_release", pytest.param("fourth_release", marks=pytest.mark.slow)])
+async def test_released_learners_share_a_model_key_with_those_of_today(
+    which: str, spec: dict[str, Any], request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
+    release = request.getfixturevalue(which)
     copy_learners(tmp_path)
     key = str(tmp_path / "model.key")
-    third_release.metisfl(tmp_path, "key", "new", "--output", key)
+    release.metisfl(tmp_path, "key", "new", "--output", key)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(await run_with_sites_of(third_release, spec, tmp_path, "--key", key))
+    check_steps(await run_with_sites_of(release, spec, tmp_path, "--key", key))
+
+
+@pytest.mark.parametrize(
+    "spec", [MASKS, pytest.param({"privacy": {}}, marks=pytest.mark.slow)], ids=["masks", "no masks"]
+)
+def test_a_site_of_the_fourth_release_answers_each_type_of_analysis(
+    fourth_release: Release, spec: dict[str, Any], tmp_path: Path
+) -> None:
+    write_trial(tmp_path, **spec)
+    with Machine(tmp_path).coordinating("federation.yaml", "run", "c") as run:
+        Machine(tmp_path, fourth_release.environment).metisfl(*JOIN)
+        assert run.wait(100) == 0
+    results = json.loads((tmp_path / "run" / "results.json").read_text())
+    check_results(results, tmp_path)
+    complete = unpacked(STORED_FOURTH, tmp_path / "stored") / "analyses" / "complete"
+    check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
 
 
 def check_steps(output: Path) -> None:

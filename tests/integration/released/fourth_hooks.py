@@ -1,0 +1,41 @@
+"""The `sitecustomize` of the fourth release's processes in `store_fourth`. It changes dates and timing, and no format.
+
+Certificates and offers are valid from 2020 to 2220, so that no test depends on the date. With STALLS_IN_ANALYSIS set to
+`NAME STEP FILE`, a learner creates FILE instead of answering that step.
+"""
+
+import os
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+from metisfl.analyses import building
+from metisfl.offers import making
+from metisfl.tls import authority
+
+BEGIN, END = datetime(2020, 1, 1, tzinfo=UTC), datetime(2220, 1, 1, tzinfo=UTC)
+_builder, _make_offers, _build_analysis = authority._builder, making.make_offers, building.build_analysis
+_answered = []
+
+
+def _stalling_analysis(entry, *arguments, **options):
+    analysis = _build_analysis(entry, *arguments, **options)
+    name, step, file = os.environ["STALLS_IN_ANALYSIS"].split()
+    contribute = analysis.contribute
+
+    def stalling(rows, question):
+        if entry.name == name and len(rows):
+            _answered.append(question)
+            if len(_answered) == int(step):
+                Path(file).touch()
+                time.sleep(600)
+        return contribute(rows, question)
+
+    analysis.contribute = stalling
+    return analysis
+
+
+authority._builder = lambda subject, key, _, __, issuer=None: _builder(subject, key, END - BEGIN, BEGIN, issuer)
+making.make_offers = lambda source, code, sites, *_: _make_offers(source, code, sites, BEGIN, END)
+if "STALLS_IN_ANALYSIS" in os.environ:
+    building.build_analysis = _stalling_analysis

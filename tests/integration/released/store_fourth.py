@@ -1,0 +1,279 @@
+"""Writes `stored_fourth.tar.xz`: what the fourth release leaves on a disk, and what it offers to programs.
+
+    python -m tests.integration.released.store_fourth
+
+| folder | content |
+|---|---|
+| `analyses/NAME` | the `trial` with masks and its site `c`, interrupted in the middle of the analysis NAME |
+| `analyses/complete` | the same after its end, with an archive and the CSV files of its results |
+| `offers` | a coordinator, an inbox, and a site with a study in each of `STATES`. The site was killed in a training |
+| `interface.json` | commands, Python names, REST paths and fields, as `interface` describes them |
+
+The archive has the keys of these runs, which protect nothing. `fourth_hooks` keeps their certificates from expiring.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tarfile
+from collections.abc import Iterator
+from contextlib import ExitStack, chdir, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import httpx
+import yaml
+from click.testing import CliRunner
+
+from metisfl.cli.main import main as command_line
+from tests.integration.released import interface
+from tests.integration.released.release import FOURTH_RELEASE, METISFL, ROOT, Release, output_of, release_in
+from tests.integration.released.store import read
+from tests.integration.released.store_runs import LEARNER, MASKS, ROUNDS, STORED_ROUNDS
+from tests.integration.released.store_third import PRIVATE, at_home
+from tests.integration.released.trial import JOIN, POLICY, TRIAL, write_sites
+from tests.kernels import compile_once
+from tests.waiting import eventually
+
+STORED_FOURTH = Path(__file__).with_name("stored_fourth.tar.xz")
+INTERRUPTED = {"odds": 3, "hazards": 3, "risk": 5, "spread": 2}
+"""The step of each analysis that the site did not answer."""
+
+SITE = "north"
+MAX_TRAININGS = 20
+_GROUPS = [{"name": name, "external": True, "maxLearners": 1} for name in (SITE, "south", "west")]
+_STEPS = {
+    "learner": {"entrypoint": "step_learner:StepLearner", "dataset": "steps"},
+    "learnerGroups": _GROUPS[:1],
+    "termination": {"maxRounds": ROUNDS},
+}
+STUDIES = {
+    "finished": _STEPS | {"termination": {"maxRounds": STORED_ROUNDS}},
+    "halfway": _STEPS,
+    "postponed": _STEPS | MASKS | {"learnerGroups": _GROUPS},
+    "unwanted": _STEPS | {"privacy": PRIVATE["privacy"], "training": PRIVATE["training"]},
+    "unread": TRIAL | {"learner": {"dataset": "trial"}, "learnerGroups": _GROUPS},
+}
+"""The offer of `unread` is only in the inbox."""
+
+STATES = {"finished": "ended", "halfway": "running", "postponed": "paused", "unwanted": "declined", "unread": "waiting"}
+_RUN_OPTIONS = ("--listen", "127.0.0.1:0", "--startup-timeout", "3600")
+_SCHEMAS = """
+import json
+from metisfl.offers.settings import Site
+from metisfl.sites.policy import PolicyFile
+print(json.dumps({"Site": Site.model_json_schema(), "SitePolicy": PolicyFile.model_json_schema()}))
+"""
+_COMMANDS = """
+import json
+from metisfl.cli.main import main
+from tests.integration.released.interface import commands
+print(json.dumps(commands(main)))
+"""
+
+
+class Machine:
+    """Runs commands in `folder`, which is also their home directory."""
+
+    def __init__(self, folder: Path, environment: dict[str, str] | None = None) -> None:
+        """`environment`: that of a release, or None for today's code."""
+        # Compiled kernels stay where they are, because compiling takes longer than a test.
+        cache = {"XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")}
+        self.folder, self.environment = folder, at_home(folder, environment or dict(os.environ)) | cache
+        self._is_today = environment is None
+
+    def metisfl(self, *arguments: str) -> str:
+        return output_of([*METISFL, *arguments], self.folder, self.environment)
+
+    def at_once(self, *arguments: str) -> str:
+        """`metisfl` for a command that ends at once. Today's code runs in this process, which saves its imports."""
+        if not self._is_today:
+            return self.metisfl(*arguments)
+        with chdir(self.folder):
+            variables = dict.fromkeys(os.environ) | self.environment
+            result = CliRunner().invoke(command_line, arguments, env=variables, catch_exceptions=False)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
+    @contextmanager
+    def running(self, *arguments: str, end: int = signal.SIGINT, **variables: str) -> Iterator[subprocess.Popen]:
+        """A command that gets the signal `end` when the block is left."""
+        with subprocess.Popen([*METISFL, *arguments], cwd=self.folder, env=self.environment | variables) as process:
+            try:
+                yield process
+            finally:
+                process.send_signal(end)
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(60)
+                process.kill()
+
+    @contextmanager
+    def coordinating(self, file: str, output: str, site: str, *options: str) -> Iterator[subprocess.Popen]:
+        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port."""
+        if self._is_today:
+            compile_once()
+        bundle = self.folder / output / "bundles" / f"{site}.yaml"
+        bundle.unlink(missing_ok=True)
+        with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:
+            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started", 100)
+            assert bundle.exists()
+            yield run
+
+    def offer(self, study: str) -> str:
+        """Returns the digest that a steward types."""
+        said = self.at_once("offer", study, "--sites", "cards", "--sign", "signing", "--to", "inbox", "--code", "code")
+        return re.search(rf"{SITE}: offered {study} as (\w+)", said)[1]
+
+    def site(self, *arguments: str) -> str:
+        return self.at_once("site", *arguments, "--dir", SITE)
+
+    def states(self) -> dict[str, str]:
+        return dict(line.split()[:2] for line in self.site("list").splitlines()[1:])
+
+    def entries(self, state_dir: str) -> list[dict]:
+        return [json.loads(line) for line in self.at_once("ledger", state_dir, "--json").splitlines()]
+
+
+def write_document(file: Path, kind: str, spec: dict, name: str | None = None) -> None:
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": kind} | ({"metadata": {"name": name}} if name else {})
+    file.write_text(yaml.safe_dump(head | {"spec": spec}))
+
+
+def write_trial(folder: Path, **spec: object) -> None:
+    write_sites(folder)
+    write_document(folder / "federation.yaml", "Federation", TRIAL | spec, "trial")
+    write_document(folder / "policy.yaml", "SitePolicy", POLICY)
+
+
+def main() -> None:
+    with TemporaryDirectory() as temporary:
+        release, stored = release_in(Path(temporary) / "release", FOURTH_RELEASE), Path(temporary) / "stored"
+        shutil.copy(Path(__file__).with_name("fourth_hooks.py"), release.folder / "core" / "sitecustomize.py")
+        for folder in ("analyses/complete", "offers/cards", "offers/inbox", "offers/code"):
+            (stored / folder).mkdir(parents=True)
+        openapi = _analyses(Machine(stored / "analyses" / "complete", release.environment))
+        _offers(Machine(stored / "offers", release.environment))
+        (stored / "interface.json").write_text(json.dumps(_interface(release, openapi)))
+        _make_paths_relative(stored)
+        with tarfile.open(STORED_FOURTH, "w:xz") as archive:
+            archive.add(stored, ".", filter=_kept)
+    with tarfile.open(STORED_FOURTH) as archive:
+        for entry in filter(tarfile.TarInfo.isfile, archive):
+            content = archive.extractfile(entry).read()
+            assert not any(str(path).encode() in content for path in (temporary, ROOT)), f"{entry.name} has a path"
+
+
+def _make_paths_relative(stored: Path) -> None:
+    """Sites record the absolute paths of published models and of their data sets' records. Commands run in the home
+    directory, so relative ones mean the same. Checksums are computed again, as the release computes them."""
+
+    def checksum(content: dict, previous: str = "") -> str:
+        return hashlib.sha256((previous + json.dumps(content, sort_keys=True)).encode()).hexdigest()
+
+    for file in (*stored.rglob("*.json"), *stored.rglob("*.jsonl")):
+        text, changes = re.subn(rf"{re.escape(str(stored))}/(analyses/complete|offers)/", "", file.read_text())
+        if not changes:
+            continue
+        if file.name == "record.json":
+            link = json.loads(text)["link"]
+            text = json.dumps({"link": link, "sha256": checksum(link)})
+        elif file.name == "ledger.jsonl":
+            entries, digest = [json.loads(line) for line in text.splitlines()], ""
+            for entry in entries:
+                del entry["digest"]
+                entry["digest"] = digest = checksum(entry, digest)
+            text = "".join(json.dumps(entry) + "\n" for entry in entries)
+        file.write_text(text)
+
+
+def _kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    left_out = {"logs", "learner.log", "report.html", "__pycache__"}
+    return None if Path(entry.name).name in left_out else entry
+
+
+def _analyses(machine: Machine) -> dict:
+    """Returns the controller's OpenAPI document."""
+    folder, stalled = machine.folder, machine.folder / "stalled"
+    write_trial(folder)
+    for number, (name, step) in enumerate(INTERRUPTED.items()):
+        with (
+            machine.coordinating("federation.yaml", "run", "c", *(["--resume"] if number else [])),
+            machine.running(*JOIN, end=signal.SIGKILL, STALLS_IN_ANALYSIS=f"{name} {step} {stalled}"),
+        ):
+            eventually(stalled.exists, f"the site has reached step {step} of {name}", 100)
+            address = json.loads(read(folder / "run" / "endpoints.json"))["http"]
+            headers = {"Authorization": f"Bearer {read(folder / 'run' / 'api-token').strip()}"}
+            with httpx.Client(base_url=f"http://{address}", headers=headers, timeout=60, trust_env=False) as api:
+                openapi = api.get("/openapi.json").raise_for_status().json()
+                (folder / "archive.tar").write_bytes(api.get("/v1/archive").raise_for_status().content)
+        stalled.unlink()
+        (folder / "entries.json").write_text(json.dumps(machine.entries("c")))
+        shutil.copytree(folder, folder.with_name(name))
+    with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
+        machine.metisfl(*JOIN)
+        assert run.wait(100) == 0
+    (folder / "entries.json").write_text(json.dumps(machine.entries("c")))
+    machine.metisfl("results", "run", "-o", "tables")
+    return openapi
+
+
+def _offers(machine: Machine) -> None:
+    folder = machine.folder
+    for place in (folder, folder / "code"):
+        shutil.copy(LEARNER, place)
+        shutil.copy(LEARNER.with_name("spread.py"), place)
+    machine.metisfl("offer", "--new-key", "signing")
+    machine.site("init", "--name", SITE, "--inbox", "inbox", "--coordinator", "signing.pub")
+    # `init` writes absolute paths.
+    datasets = {
+        "steps": {"policy": {"maxTrainings": MAX_TRAININGS}},
+        "trial": {"policy": {"analyses": POLICY["analyses"]}},
+    }
+    spec = yaml.safe_load(read(folder / SITE / "site.yaml"))["spec"] | {"inbox": "../inbox", "datasets": datasets}
+    write_document(folder / SITE / "site.yaml", "Site", spec | {"pollSeconds": 1}, SITE)
+    with ExitStack() as stack:
+        serve = ("site", "serve", "--dir", SITE)
+        with machine.running(*serve, end=signal.SIGKILL, STALLS_IN_ROUND=str(STORED_ROUNDS + 1)):
+            for study, spec in STUDIES.items():
+                write_document(folder / f"{study}.yaml", "Federation", spec, study)
+                stack.enter_context(machine.coordinating(f"{study}.yaml", study, SITE))
+            shutil.copy(folder / SITE / f"{SITE}.pub", folder / "cards")
+            digests = {study: machine.offer(study) for study in STUDIES if study != "unread"}
+            machine.site("list")
+            machine.site("decline", "unwanted")
+            for study in ("postponed", "finished", "halfway"):
+                machine.site("approve", study, digests[study])
+            machine.site("pause", "postponed")
+
+            def settled() -> bool:
+                ledger = read(folder / SITE / "studies" / "halfway" / "state" / "ledger.jsonl")
+                told = '"declined"' in read(folder / SITE / "progress" / "unwanted.json")
+                return told and ledger.count('"training"') > STORED_ROUNDS and machine.states()["finished"] == "ended"
+
+            eventually(settled, "each study has reached its state", 100, pause=1)
+        digests["unread"] = machine.offer("unread")
+    for study in STUDIES.keys() - {"halfway"}:
+        shutil.rmtree(folder / study)
+    entries = {study: machine.entries(f"{SITE}/studies/{study}/state") for study in ("finished", "halfway")}
+    (folder / "said.json").write_text(json.dumps({"digests": digests, "entries": entries}))
+
+
+def _interface(release: Release, openapi: dict) -> dict:
+    schemas = json.loads(release.run(_SCHEMAS))
+    return {
+        "commands": json.loads(release.run(_COMMANDS)),
+        "python": interface.python_names(release.folder, documented=True),
+        "rest": interface.rest_paths(openapi),
+        "Federation": interface.federation_fields(yaml.safe_load(release.metisfl(release.folder, "crd"))),
+        **{kind: interface.fields(schema, kind) for kind, schema in schemas.items()},
+    }
+
+
+if __name__ == "__main__":
+    main()

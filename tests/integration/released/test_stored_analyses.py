@@ -1,0 +1,102 @@
+"""Analyses of the fourth release: results open, interrupted ones reach the right result, and a site's sums count."""
+
+from __future__ import annotations
+
+import csv
+import json
+import re
+import shutil
+
+import pytest
+
+from tests.integration.released.release import assert_contains, unpacked
+from tests.integration.released.store_fourth import INTERRUPTED, STORED_FOURTH, Machine, write_document
+from tests.integration.released.trial import JOIN, MAX_SUMS, POLICY, check_results, check_trees
+
+AGAINST_POLICY = 8
+
+
+@pytest.fixture
+def analyses(tmp_path):
+    return unpacked(STORED_FOURTH, tmp_path) / "analyses"
+
+
+def loaded(file):
+    return json.loads(file.read_text())
+
+
+def sums(entries):
+    return sum(entry["kind"] == "sums" for entry in entries)
+
+
+def steps(entries):
+    """The first question, which counts the rows, belongs to no analysis."""
+    return [(entry.get("name"), entry.get("step")) for entry in entries if entry["kind"] == "analysis"]
+
+
+def test_stored_results_are_shown_and_written_as_before(analyses):
+    machine = Machine(analyses / "complete")
+    before = loaded(machine.folder / "run" / "results.json")
+    assert_contains(json.loads(machine.at_once("results", "run", "--json")), before)
+    shown = machine.at_once("results", "run", "-o", "today")
+    assert all(name in shown for name in before)
+    files = sorted(machine.folder.glob("tables/*.csv"))
+    assert len(files) >= len(before)
+    for file in files:
+        rows = (csv.DictReader(each.read_text().splitlines()) for each in (machine.folder / "today" / file.name, file))
+        assert_contains(*map(list, rows), file.name)
+
+
+def test_an_archive_has_the_results_that_were_known_when_it_was_made(analyses):
+    before = loaded(analyses / "complete" / "run" / "results.json")
+    now = json.loads(Machine(analyses / "hazards").at_once("results", "archive.tar", "--json"))
+    assert list(now) == ["baseline", "odds", "curves"]
+    assert_contains(now, {name: before[name] for name in now})
+
+
+@pytest.mark.parametrize(
+    "name", ["odds", *(pytest.param(name, marks=pytest.mark.slow) for name in list(INTERRUPTED)[1:])]
+)
+def test_an_interrupted_analysis_continues_at_its_step_and_has_the_right_result(analyses, name):
+    machine = Machine(analyses / name)
+    before = loaded(machine.folder / "entries.json")
+    with machine.coordinating("federation.yaml", "run", "c", "--resume") as run:
+        machine.metisfl(*JOIN)
+        assert run.wait(100) == 0
+    check_continued(machine.folder / "run", analyses)
+    now = machine.entries("c")
+    assert_contains(now[: len(before)], before)
+    assert steps(now[len(before) :])[0] == (name, INTERRUPTED[name])
+
+
+@pytest.mark.slow
+def test_an_interrupted_analysis_continues_from_its_archive(analyses):
+    machine = Machine(analyses / "risk")
+    shutil.rmtree(machine.folder / "run")
+    with machine.coordinating("federation.yaml", "run", "c", "--from", "archive.tar") as run:
+        machine.metisfl(*JOIN)
+        assert run.wait(100) == 0
+    check_continued(machine.folder / "run", analyses)
+
+
+def check_continued(run, analyses):
+    results = loaded(run / "results.json")
+    check_results(results, run.parent)
+    check_trees(results, loaded(analyses / "complete" / "run" / "results.json"))
+
+
+def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
+    machine = Machine(analyses / "complete")
+    before = loaded(machine.folder / "entries.json")
+    assert_contains(machine.entries("c"), before)
+    assert re.search(rf"sums +{len(steps(before))} of {MAX_SUMS} used", machine.at_once("ledger", "c", "--left"))
+
+
+@pytest.mark.slow
+def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
+    machine = Machine(analyses / "hazards")
+    before = loaded(machine.folder / "entries.json")
+    write_document(machine.folder / "policy.yaml", "SitePolicy", POLICY | {"maxSums": len(steps(before)) + 1})
+    with machine.coordinating("federation.yaml", "run", "c", "--resume"), machine.running(*JOIN) as site:
+        assert site.wait(100) == AGAINST_POLICY
+    assert sums(machine.entries("c")) == sums(before) + 1

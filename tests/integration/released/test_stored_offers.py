@@ -1,0 +1,71 @@
+"""A site's folder of the fourth release keeps its offers, decisions and limits, and its studies continue.
+
+The tests only use commands, and the files that the manual names.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+
+import numpy as np
+import pytest
+from safetensors.numpy import load_file
+
+from tests.integration.released.release import assert_contains, unpacked
+from tests.integration.released.step_learner import STEP
+from tests.integration.released.store_fourth import MAX_TRAININGS, SITE, STATES, STORED_FOURTH, Machine
+from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS
+from tests.waiting import eventually
+
+BEGUN = 2 * STORED_ROUNDS + 1
+"""The trainings of `finished` and `halfway`."""
+
+
+@pytest.fixture
+def machine(tmp_path):
+    return Machine(unpacked(STORED_FOURTH, tmp_path) / "offers")
+
+
+@pytest.fixture
+def said(machine):
+    return json.loads((machine.folder / "said.json").read_text())
+
+
+def used(machine):
+    left = machine.at_once("ledger", f"{SITE}/studies/halfway/state", "--left")
+    return int(re.search(rf"trainings +(\d+) of {MAX_TRAININGS} used", left)[1])
+
+
+def test_each_study_has_its_state_its_ledger_and_its_share_of_the_record(machine, said):
+    assert machine.states() == STATES
+    for study, entries in said["entries"].items():
+        assert_contains(machine.entries(f"{SITE}/studies/{study}/state"), entries)
+    assert used(machine) == BEGUN
+
+
+def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(machine, said):
+    assert f"metisfl site approve unread {said['digests']['unread']}" in machine.site("show", "unread")
+    assert "the same as approved for" in machine.site("show", "unwanted")
+    for study in ("unread", "unwanted"):
+        machine.site("approve", study, said["digests"][study])
+    machine.site("resume", "postponed")
+    assert machine.states() == STATES | dict.fromkeys(["unread", "unwanted", "postponed"], "approved")
+
+
+@pytest.mark.parametrize("upgraded", [True, False], ids=["upgraded site", "site of the fourth release"])
+def test_a_study_continues_without_a_new_approval(machine, said, upgraded, request):
+    """The coordinator has upgraded, and offers the study again, because its controller has another port."""
+    site = machine if upgraded else Machine(machine.folder, request.getfixturevalue("fourth_release").environment)
+    with machine.coordinating("halfway.yaml", "halfway", SITE, "--resume") as run:
+        assert machine.offer("halfway") == said["digests"]["halfway"]
+        site.site("list")  # This fetches the new address before a learner starts.
+        with site.running("site", "serve", "--dir", SITE, end=signal.SIGTERM):
+            assert run.wait(100) == 0
+            eventually(lambda: machine.states() == STATES | {"halfway": "ended"}, "the study has ended", 60, pause=0.2)
+    model = load_file(machine.folder / SITE / "studies" / "halfway" / "model.safetensors")
+    np.testing.assert_allclose(model["w"], ROUNDS * STEP, atol=1e-6)
+    before, now = said["entries"]["halfway"], machine.entries(f"{SITE}/studies/halfway/state")
+    assert_contains(now[: len(before)], before)
+    assert used(machine) == BEGUN + ROUNDS - STORED_ROUNDS
