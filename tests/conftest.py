@@ -15,6 +15,7 @@ from itertools import count
 import pytest
 from hypothesis import settings
 
+from tests.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
 from tests.ordering import long_first
 
 settings.register_profile("local", deadline=None, print_blob=True)

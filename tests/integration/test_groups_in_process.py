@@ -145,6 +145,7 @@ async def test_a_group_with_a_quorum_counts_although_one_member_never_trains_or_
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_group_without_a_quorum_continues_in_its_parents_next_attempt(tmp_path):
     go = threading.Event()
     slow = stepper(step=4, before_training=lambda *_: go.wait(60))

@@ -85,6 +85,7 @@ async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_re
     assert "hunter2" not in str(run)
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_path, server, monkeypatch):
     monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
     server.refusal = httpx.Response(403, text="Invalid Host header")

@@ -610,32 +610,30 @@ async def test_a_message_beyond_the_limit_is_refused(training: Any) -> None:
 # ---- learners that are lost
 
 
-async def test_a_learner_is_not_lost_while_it_loads_its_data(served: Any) -> None:
+async def test_a_learner_is_not_lost_while_it_loads_its_data(served: Any, stopped_clock: Any) -> None:
     async with served(lease_seconds=2) as table:
         slow, other = table.player("a-0"), table.player("a-1")
         await slow.join()
         await other.enter()
         await other.receive()
         other.hang_up()
-        # The slow one has been silent for longer than the one that is lost.
+        stopped_clock.advance(3)
+        # The slow one has been silent for as long as the one that is lost.
         await table.until_status(lambda status: any(each["activity"] == "Lost" for each in status["learners"]))
         await slow.open()
         assert (await slow.receive()).kind == pb.TASK_KIND_WAIT
         assert (await table.status())["learners"][0]["connected"]
 
 
-async def test_a_silent_learner_is_lost_and_the_round_goes_on(training: Any) -> None:
+async def test_a_silent_learner_is_lost_and_the_round_goes_on(training: Any, stopped_clock: Any) -> None:
     spec = {"protocol": {"synchronous": {"quorumPercent": 50}}}
     async with training("a-0", "a-1", lease_seconds=2, **spec) as (table, (player, silent), (task, old)):
-
-        async def heartbeats() -> None:
-            while True:
-                await player.tell(pb.LearnerMessage(heartbeat=pb.Heartbeat(activity=pb.ACTIVITY_TRAINING, progress=2)))
-                await asyncio.sleep(0.3)
-
-        beating = asyncio.create_task(heartbeats())
         silent.hang_up()
         await player.delivers(task)
+        stopped_clock.advance(1.5)
+        await player.tell(pb.LearnerMessage(heartbeat=pb.Heartbeat(activity=pb.ACTIVITY_TRAINING, progress=2)))
+        await table.until_status(lambda status: status["learners"][0]["activity"] == "Training")
+        stopped_clock.advance(1)
         # Closes at once when the lease has run out, long before the round's deadline of 600 s.
         assert (await player.task("TRAIN")).model_version == 1
         learners = {learner["id"]: learner for learner in (await table.status())["learners"]}
@@ -647,7 +645,6 @@ async def test_a_silent_learner_is_lost_and_the_round_goes_on(training: Any) -> 
             await silent.upload(old)
         assert error.value.code() is grpc.StatusCode.UNAUTHENTICATED
         await silent.enter()
-        beating.cancel()
 
 
 async def test_a_learner_that_leaves_with_an_error_is_shown_and_not_waited_for(training: Any) -> None:
@@ -673,18 +670,20 @@ async def test_a_failed_task_is_shown(training: Any) -> None:
         await _other.delivers(others)
 
 
-async def test_a_late_learner_is_closed_out_at_the_deadline(training: Any) -> None:
+async def test_a_late_learner_is_closed_out_at_the_deadline(training: Any, stopped_clock: Any) -> None:
     spec = {"protocol": {"synchronous": {"quorumPercent": 50, "roundDeadlineSeconds": 1}}}
     async with training("a-0", "a-1", **spec) as (_, (player, late), (task, old)):
         await player.delivers(task)
+        stopped_clock.advance(1.5)
         assert (await late.task("DISCARD")).task_id == old.task_id
         assert (await late.upload(old)).outcome == pb.OUTCOME_LATE
 
 
-async def test_a_round_without_quorum_fails_and_says_who_is_missing(training: Any) -> None:
+async def test_a_round_without_quorum_fails_and_says_who_is_missing(training: Any, stopped_clock: Any) -> None:
     spec = {"protocol": {"synchronous": {"roundDeadlineSeconds": 1}}}
     async with training("a-0", "a-1", **spec) as (table, (player, late), (task, _)):
         await player.delivers(task)
+        stopped_clock.start()
         assert (await late.task("DISCARD")).reason == "the federation has ended"
         assert (await late.task("STOP")).reason.startswith("Failed: round 1: 1 of 2 learners delivered in 3 attempts")
         status = await table.status()

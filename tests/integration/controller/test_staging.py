@@ -140,6 +140,7 @@ class TestWaiting:
         monkeypatch.setattr(admission, "WATCH_SECONDS", 1e9)
         monkeypatch.setattr(LoadMeter, "has_time_left", lambda _: False)
 
+    @pytest.mark.usefixtures("without_pauses")
     async def test_waiting_is_no_stall_and_no_silence(self, training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
         """Longer than a lease, and than a stream may be silent."""
         monkeypatch.setattr(upload_call, "STALLED_SECONDS", 3.0)
@@ -181,6 +182,7 @@ class TestWaiting:
             assert (await again).outcome == pb.OUTCOME_ACCEPTED
             assert (await other).outcome == pb.OUTCOME_ACCEPTED
 
+    @pytest.mark.usefixtures("without_pauses")
     async def test_who_waits_when_the_round_closes_is_told(self, training: Any) -> None:
         protocol = {"synchronous": {"quorumPercent": 30, "roundDeadlineSeconds": 1}}
         async with training(*learners(3), arrays=LARGE, controller=memory(ONE_SLOT), protocol=protocol) as made:
@@ -292,6 +294,7 @@ async def test_chunks_that_do_not_belong_there_are_data_loss_and_disturb_nobody(
         np.testing.assert_array_equal((await players[0].model(1))["w"], LARGE["w"])
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_stream_that_stops_is_broken_off_and_may_go_on(training: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upload_call, "STALLED_SECONDS", 0.3)
     async with training(arrays=LARGE) as (_, (player,), (task,)):
@@ -300,6 +303,7 @@ async def test_a_stream_that_stops_is_broken_off_and_may_go_on(training: Any, mo
         with pytest.raises(grpc.aio.AioRpcError, match=r"nothing arrived for 0\.3 s") as error:
             await call.reply()
         assert error.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        monkeypatch.setattr(upload_call, "STALLED_SECONDS", 60.0)
         call = player.upload_call()
         await call.send(player.header(task))
         assert (await call.reply()).grant.offsets == [CHUNK_BYTES]
@@ -348,13 +352,14 @@ async def test_whatever_the_order_of_arrival_the_model_is_the_same(training: Any
         assert first.tobytes() == second.tobytes()
 
 
-async def test_a_round_without_some_of_its_learners_is_committed_in_order(training: Any) -> None:
+async def test_a_round_without_some_of_its_learners_is_committed_in_order(training: Any, stopped_clock: Any) -> None:
     """The first learner never delivers: those behind it are held back until the deadline, and then added."""
     protocol = {"synchronous": {"quorumPercent": 50, "roundDeadlineSeconds": 2}}
     spec = {"protocol": protocol, "aggregation": {"deterministic": True}, "termination": {"maxRounds": 2}}
     async with training(*learners(3), arrays=LARGE, controller=memory(ONE_SLOT), **spec) as (_, players, tasks):
         await players[2].delivers(tasks[2], {"w": LARGE["w"] + 2})
         await players[1].delivers(tasks[1], {"w": LARGE["w"] + 4})
+        stopped_clock.advance(2.5)
         await players[1].task("TRAIN")
         np.testing.assert_array_equal((await players[1].model(1))["w"], LARGE["w"] + 3)
 

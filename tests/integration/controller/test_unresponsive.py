@@ -41,6 +41,7 @@ async def hangs(table: Any, player: Any, others: Sequence[Any], group: str = "le
 
 @pytest.mark.parametrize("signs", [SAYS_SO, RELEASE_0_1_0], ids=["it says so", "release 0.1.0"])
 @pytest.mark.parametrize("protocol", ROUNDS)
+@pytest.mark.usefixtures("without_pauses")
 async def test_rounds_go_on_without_a_learner_whose_code_hangs(training: Scenes, protocol: str, signs: Any) -> None:
     async with training(
         "a-0",

@@ -47,9 +47,11 @@ async def test_a_damaged_or_replayed_update_is_refused_and_the_others_make_the_v
     np.testing.assert_allclose(version(tmp_path, 2)["w"], expected([[0, 1, 2, 3], [0, 2, 3]]), rtol=0, atol=1e-6)
 
 
-async def test_a_value_out_of_range_fails_its_training_and_no_sum_has_too_few_updates(tmp_path):
+async def test_a_value_out_of_range_fails_its_training_and_no_sum_has_too_few_updates(tmp_path, stopped_clock):
     class Diverging(Site):
         def train(self, weights, task):
+            if task.round == 3:
+                stopped_clock.start()
             result = super().train(weights, task)
             factor = np.float32(1e20 if task.round > self.site + 1 or self.site == 0 else 1)
             return TrainingResult({"w": result.weights["w"] * factor}, result.examples)

@@ -98,6 +98,7 @@ async def test_the_merger_warns_if_training_changes_nothing(tmp_path):
     assert "check the learning rate" in status["warnings"][0]["message"]
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_late_merger_is_replaced_and_nobody_trains_again(tmp_path, monkeypatch):
     merge, release = Swarm.merge, asyncio.Event()
 

@@ -14,6 +14,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.exits import ExitCode, FatalError
+from tests import pauses
 from tests.waiting import until
 
 HANGING = """
@@ -49,6 +50,7 @@ class Mine(Learner):
     def evaluate(self, weights):
         hang("c")
 """
+WITHOUT_PAUSES = f"import runpy; runpy.run_path({pauses.__file__!r}, run_name='__main__')"
 HASTE = {"parameters": {"cancelSeconds": "2"}, "lease": pb.Lease(seconds=1)}
 TRAINING = pb.Training(epochs=1, batch_size=4, learning_rate=0.1, seed=1)
 
@@ -71,7 +73,7 @@ async def test_code_that_ignores_its_cancellation_ends_the_learner_with_the_loca
 ) -> None:
     controller.terms = HASTE
     controller.serve(0, {"w": np.zeros(4, np.float32)})
-    process = launch(controller.address, "mine:Mine", HANGING)
+    process = launch(controller.address, "mine:Mine", WITHOUT_PAUSES + HANGING)
     controller.tasks.put_nowait(order(kind))
     await until(lambda: (tmp_path / "hanging").exists(), 30)
     assert all(beat.activity != pb.ACTIVITY_UNRESPONSIVE for beat in controller.heartbeats)

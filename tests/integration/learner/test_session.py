@@ -386,6 +386,7 @@ async def test_a_learner_joins_anew_when_attempts_fail_again_and_again(controlle
         assert (await controller.next_ready()).lease_id == "lease-2"
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_what_a_proxy_takes_is_no_sign_of_the_controller(controller: Any, attach: Any) -> None:
     async with attach(controller.address, AddOne, connect_deadline_seconds=1.0) as session:
         await controller.next_ready()

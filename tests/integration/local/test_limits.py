@@ -15,9 +15,10 @@ from metisfl.local.plan import HostSettings
 from metisfl.local.results.outcome import Outcome
 from metisfl.local.results.record import RunRecord
 from metisfl.local.run import ReportWriter, run_federation
-from metisfl.local.session import Limits
+from metisfl.local.session import Limits, Session
 from metisfl.spec import Federation, load_federation
 from tests.integration.local.runs import FAKES, FEDERATION, processes_of
+from tests.waiting import eventually
 
 
 @dataclass
@@ -74,7 +75,18 @@ def test_a_controller_that_falls_silent_ends_the_run(tmp_path: Path) -> None:
     assert not outcome.final
 
 
-def test_a_learner_that_stays_after_the_end_is_stopped_and_the_run_is_complete(tmp_path: Path) -> None:
+def test_a_learner_that_stays_after_the_end_is_stopped_and_the_run_is_complete(
+    tmp_path: Path, monkeypatch: Any
+) -> None:
+    wait = Session.wait_for_learners
+
+    def wait_for_the_last(session: Session) -> None:
+        eventually(
+            lambda: not {"silo-a-0", "silo-a-1"} & processes_of(tmp_path / "out").keys(), "the others have ended"
+        )
+        wait(session)
+
+    monkeypatch.setattr(Session, "wait_for_learners", wait_for_the_last)
     plan = {"learners": {"silo-b-0": {"stubborn": True}}}
     outcome, notes = run_with(tmp_path, plan, Limits(learners_end=0.5, stop=0.5, poll=0.05))
     assert outcome.complete

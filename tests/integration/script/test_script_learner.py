@@ -124,11 +124,13 @@ def test_a_fault_fails_one_task(start, tmp_path, fault, message):
     assert not any(map(alive, first))
 
 
-def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start, tmp_path):
-    learner, cancelled = start(sys.executable, SCRIPT, "hang", cancelSeconds="2"), task(1)
+def test_a_cancelled_round_is_discarded_and_a_script_that_hangs_is_stopped(start, tmp_path, monkeypatch):
+    learner, cancelled = start(sys.executable, SCRIPT, "hang"), task(1)
     cancelled.progress.cancel()
     with pytest.raises(TaskCancelled):
         learner.train(ZEROS, cancelled)
+    # Only the round that never ends has a short limit.
+    monkeypatch.setattr(type(learner.context), "cancel_seconds", 2.0)
     hanging = task(2)
     threading.Thread(
         target=lambda: (eventually((tmp_path / "hanging").exists, "it hangs"), hanging.progress.cancel())

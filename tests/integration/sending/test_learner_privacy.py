@@ -122,6 +122,7 @@ async def test_no_time_or_size_depends_on_the_sample(tmp_path):
     assert not re.search("metisfl_\\w*(seconds|bytes|uploads_total{[^}]*accepted|staleness)", shown["metrics"])
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_round_can_last_until_its_deadline_whoever_is_drawn(tmp_path):
     document = central(1, probability="1")
     document["spec"]["selection"]["poisson"]["waitForDeadline"] = True

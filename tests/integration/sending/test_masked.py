@@ -110,6 +110,7 @@ async def test_semi_synchronous_rounds_give_the_weighted_mean(tmp_path: Path) ->
     assert np.abs(published["w"] - 2 * mean).max() < 1e-6
 
 
+@pytest.mark.usefixtures("without_pauses")
 async def test_a_restarted_controller_knows_who_may_repeat_a_round(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

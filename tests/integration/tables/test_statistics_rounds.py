@@ -123,7 +123,7 @@ async def federation_of(folder, learners, table=ONLY, **spec):
 
 
 @pytest.fixture(autouse=True)
-def short_grace(monkeypatch):
+def short_grace(monkeypatch, without_pauses):
     of = Plan.of
     monkeypatch.setattr(Plan, "of", lambda *arguments: replace(of(*arguments), gather_grace=0.5))
 

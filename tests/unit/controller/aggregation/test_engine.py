@@ -16,7 +16,7 @@ from metisfl_controller.aggregation import engine as engine_module
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
-from tests.waiting import until
+from tests.waiting import eventually, until
 
 LAYOUT = Layout.of({"a": np.zeros(4, np.float32), "empty": np.zeros(0), "n": np.zeros((), np.int64), "b": np.zeros(3)})
 ENCODING = Encoding(LAYOUT, Codec.FLOAT32)
@@ -115,6 +115,15 @@ async def test_a_fold_waits_for_company_while_checks_do_not_wait(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(engine_module, "MAX_PATIENCE_SECONDS", WAIT_SECONDS)
+    next_item, all_queued = engine._next, threading.Event()
+
+    def wait_for_the_test() -> object:
+        """The engine's patience, if it has any, does not run out before the test has queued its last fold."""
+        if engine._waiting and engine._patience >= 0.5:
+            eventually(lambda: all_queued.is_set() or not engine._queue.empty(), "more is queued", pause=0.001)
+        return next_item()
+
+    monkeypatch.setattr(engine, "_next", wait_for_the_test)
     rule = Recorder()
     rule.gate.clear()
     first = [engine.begin(rule), engine.fold(Staged(model(1), 1))]
@@ -126,6 +135,7 @@ async def test_a_fold_waits_for_company_while_checks_do_not_wait(
     second = engine.fold(Staged(model(1), 2))
     assert await engine.flaw(ENCODING, model(1)) is None
     third = engine.fold(Staged(model(1), 3))
+    all_queued.set()
     await asyncio.wait_for(asyncio.gather(second, third), WAIT_SECONDS)
     assert rule.calls == ["reset", [1], [2, 3]]
 

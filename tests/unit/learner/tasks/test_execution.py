@@ -280,7 +280,9 @@ def test_training_time_is_measured(make_context: Context) -> None:
         return TrainingResult(GOOD, 10)
 
     prepared = ready(make_context, train=slow)
-    assert 0.05 <= train(prepared, TASK, ReceivedModel(model_of(prepared)), Progress()).report.seconds < 5
+    began = time.perf_counter()
+    seconds = train(prepared, TASK, ReceivedModel(model_of(prepared)), Progress()).report.seconds
+    assert 0.05 <= seconds <= time.perf_counter() - began
 
 
 def test_a_task_without_a_batch_size_fails_by_name(make_context: Context) -> None:
