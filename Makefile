@@ -82,9 +82,13 @@ slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features 
 tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
 	$(PYTEST) -m slow tests/tracking
 
-oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20
+oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the chart with 1.29 and 1.30
 	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
 	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) tests/integration/operator
+	for version in 1.29 1.30; do \
+		METISFL_KUBERNETES_VERSION=$$version hack/cluster api-server $(OLDEST)-$$version && \
+		KUBEBUILDER_ASSETS=$(OLDEST)-$$version/kubernetes/bin $(PYTEST) tests/integration/operator/test_helm.py || exit 1; \
+	done
 
 lint: $(READY) ## ruff, mypy, import rules
 	$(BIN)/ruff format --check $(CODE)

@@ -23,8 +23,8 @@ CATEGORY = "metisfl"
 def crd(*, rules: bool = True) -> dict[str, Any]:
     """The whole object, with a stable order of keys.
 
-    Without `rules` it contains no CEL. API servers before 1.25 do not know the field, and some clients then refuse to
-    send the object. The operator checks the same rules itself.
+    Without `rules` it contains no CEL. API servers before 1.25 do not know the field, and those before 1.30 cannot
+    bound the cost of `map(…).sum()`, and refuse it. The operator checks the same rules itself.
     """
     return {
         "apiVersion": "apiextensions.k8s.io/v1",

@@ -120,6 +120,10 @@ class Server:
         """34 for Kubernetes 1.34."""
         return int(self.request("GET", "/version")["minor"].rstrip("+"))
 
+    @property
+    def accepts_rules(self) -> bool:
+        return self.minor >= 30
+
     def ready(self) -> bool:
         try:
             return bool(self.request("GET", "/readyz") == "ok")
@@ -192,7 +196,7 @@ def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
             f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0",
             f"--service-account-private-key-file={home / 'sa.key'}", *(["--port=0"] if server.minor < 24 else []),
         )  # fmt: skip
-        install(server, crd(rules=server.minor >= 25))
+        install(server, crd(rules=server.accepts_rules))
         eventually(lambda: _exists(server, "serviceaccounts/default"), "the default service account")
         yield server
     finally:
@@ -202,15 +206,15 @@ def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 @pytest.fixture(scope="session")
 def judging_server(control_plane: Server) -> Server:
     """The control plane, where it judges rules in CEL."""
-    if control_plane.minor < 25:
-        pytest.skip(f"Kubernetes 1.{control_plane.minor} does not know rules in CEL")
+    if not control_plane.accepts_rules:
+        pytest.skip(f"Kubernetes 1.{control_plane.minor} does not accept the rules in CEL")
     return control_plane
 
 
 @pytest.fixture
 def server_without_cel(control_plane: Server) -> Iterator[None]:
-    """The control plane takes what breaks a rule across fields, as servers before 1.25 do: the operator judges it."""
-    if control_plane.minor < 25:
+    """The control plane takes what breaks a rule across fields, as servers before 1.30 do: the operator judges it."""
+    if not control_plane.accepts_rules:
         yield
         return
     _replace_type(control_plane, with_rules=False)

@@ -419,7 +419,7 @@ INVALID = {
     "no spec": changed("spec", ...),
 }
 
-# Rules across fields, which API servers judge from 1.25 on.
+# Rules across fields, which API servers judge from 1.30 on.
 INVALID_BY_RULE = {
     "analyses beside training": analysed(learner={"entrypoint": "my:Learner"}),
     "analyses without a table": {**MINIMAL, "spec": {k: v for k, v in analysed()["spec"].items() if k != "table"}},

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -87,3 +89,18 @@ def test_the_chart_finds_what_prometheus_selects(helm: Config, namespace: Any) -
             assert [item["metadata"]["labels"]["release"] for item in items] == wanted
     finally:
         helm.uninstall("metisfl")
+
+
+@pytest.mark.slow
+def test_this_server_accepts_the_definition_that_the_chart_chooses(
+    helm: Config, namespace: Any, tmp_path: Path
+) -> None:
+    chart = shutil.copytree(ROOT / "charts" / "metisfl", tmp_path / "metisfl")
+    for file in (chart / "files").glob("federations*.yaml"):  # The real definition is installed already.
+        file.write_text(file.read_text().replace("metisfl.dev", "trial.example"))
+    helm.install(chart, "trial", namespace=namespace.name)
+    try:
+        installed = namespace.server.request("GET", f"{CRDS}/federations.trial.example")
+        assert ("x-kubernetes-validations" in str(installed)) == namespace.server.accepts_rules
+    finally:
+        helm.uninstall("trial")

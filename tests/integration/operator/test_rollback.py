@@ -53,12 +53,12 @@ for name in names:
 
 @contextmanager
 def definition_of(release: Release, server: Server) -> Iterator[None]:
-    name = "federations.yaml" if server.minor >= 25 else "federations-before-1.25.yaml"
+    name = "federations.yaml" if server.accepts_rules else "federations-before-1.25.yaml"
     _replace(server, yaml.safe_load((release.folder / "charts/metisfl/files" / name).read_text()), "old")
     try:
         yield
     finally:
-        _replace(server, crd(rules=server.minor >= 25), None)
+        _replace(server, crd(rules=server.accepts_rules), None)
 
 
 def _replace(server: Server, definition: dict[str, Any], mark: str | None) -> None:

@@ -110,7 +110,7 @@ def test_the_status_is_a_subresource() -> None:
     [
         ("manifests/crd/federations.yaml", True),
         ("charts/metisfl/files/federations.yaml", True),
-        ("charts/metisfl/files/federations-before-1.25.yaml", False),
+        ("charts/metisfl/files/federations-without-rules.yaml", False),
     ],
 )
 def test_copies_are_fresh(copy: str, rules: bool) -> None:
