@@ -139,7 +139,8 @@ browser: $(READY) ## The report in a real browser
 	$(BIN)/python -m pytest -m "not slow" tests/browser
 
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
-	$(BIN)/python -m pytest -m "not slow" tests/cluster
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow and not alone" tests/cluster
+	$(PYTEST) -m "not slow and alone" tests/cluster
 
 kind: $(READY) ## The same on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
 	hack/kind $(KUBERNETES)

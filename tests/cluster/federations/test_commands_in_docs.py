@@ -97,6 +97,7 @@ def run(script: str, environment: dict[str, str], folder: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.alone
 @pytest.mark.skipif("METISFL_TEST_IMAGES" in os.environ, reason="the manual's commands load images into the cluster")
 def test_the_manual_leads_from_images_to_a_model(
     not_installed: None, images: object, environment: dict[str, str], folder: Path
