@@ -7,6 +7,7 @@ Every other warning stays in the site's log, including one that is added later.
 _FROM_CODE_OR_SETTINGS = {
     "AccuracyLeftOut",
     "AmbiguousClassAxis",
+    "AttestationsNotPassed",
     "BaselineWithheld",
     "BatchNormFrozen",
     "BatchNormInMicroBatches",
@@ -28,6 +29,7 @@ _FROM_CODE_OR_SETTINGS = {
     "NoMetricsLogged",
     "OptimizerChanged",
     "OverlapDeclined",
+    "PeersNotAttesting",
     "ScheduleRestarts",
     "ScoresNotMasked",
     "ScriptSettingsIgnored",

@@ -47,6 +47,8 @@ class Terms:
     """Not compared, for the same reason."""
     plain_mean: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it only decides on a warning."""
+    passes_attestations: bool = field(default=True, compare=False, kw_only=True)
+    """Whether the controller has that capability. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
     """Of that table, as JSON, once they are known."""
     preparation: str = field(default="", kw_only=True)
@@ -78,6 +80,7 @@ class Terms:
             wrapped_name=response.wrapped_name if response.HasField("wrapped_name") else None,
             frozen_scales=response.frozen_scales,
             plain_mean=response.plain_mean,
+            passes_attestations=pb.CAPABILITY_ATTESTATIONS in response.capabilities,
             evaluator=response.evaluator,
             transport=transport,
             table=response.table,

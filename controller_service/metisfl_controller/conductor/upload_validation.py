@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.keys import SIGNATURE_BYTES
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sections import MODEL_SECTION
 from metisfl_controller.aggregation.engine import Engine
@@ -140,4 +141,5 @@ def _training_report(sent: pb.TrainingReport) -> TrainingReport:
         metrics_for_means={metric.name: metric.value for metric in sent.metrics_for_means},
         metric_examples={metric.name: metric.examples for metric in metrics if 0 < metric.examples < sent.examples},
         used_examples=min(sent.used_examples, sent.examples),
+        attestation=sent.attestation[:SIGNATURE_BYTES],
     )

@@ -15,6 +15,7 @@ from metisfl.api import BestVersion
 from metisfl.extensions.loading import load_all
 from metisfl.spec import FederationSpec
 from metisfl_controller.rounds.values.evaluation import Mean
+from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.learner_code import LearnerCode
 from metisfl_controller.state.records import Outcome, RoundRecord, StoredVersion
 from metisfl_controller.state.sources import Source
@@ -102,10 +103,15 @@ def _round(record: RoundRecord) -> dict[str, Any]:
         "startedAt": _time(record.started_at),
         "endedAt": _time(record.ended_at),
         "attempts": record.attempts,
-        "contributors": {learner: asdict(done) for learner, done in sorted(record.contributed.items())},
+        "contributors": {learner: _report(done) for learner, done in sorted(record.contributed.items())},
         "lost": list(record.lost),
         **({"merger": record.merger} if record.merger else {}),
     }
+
+
+def _report(report: TrainingReport) -> dict[str, Any]:
+    """The attestation only serves to open the round's sum."""
+    return {name: value for name, value in asdict(report).items() if name != "attestation"}
 
 
 def _time(seconds: float) -> str:

@@ -89,6 +89,7 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
         },
         "shared": sorted(masked.shared),
         "metricExamples": {task.learner: dict(masked.reports[task].metric_examples) for task in commit.tasks},
+        "attestations": {task.learner: masked.reports[task].attestation.hex() for task in commit.tasks},
         "reports": [
             [report.examples, report.batches, report.seconds, dict(report.metrics)]
             for report in (masked.reports[task] for task in commit.tasks)
@@ -117,7 +118,11 @@ def _read(found: Mapping[str, Any]) -> MaskedSum:
         tasks=tuple(map(TaskId.parse, roster["tasks"])),
         shared=frozenset(found["shared"]),
         reports={
-            task: TrainingReport(*values, metric_examples=found.get("metricExamples", {}).get(task.learner, {}))
+            task: TrainingReport(
+                *values,
+                metric_examples=found.get("metricExamples", {}).get(task.learner, {}),
+                attestation=bytes.fromhex(found.get("attestations", {}).get(task.learner, "")),
+            )
             for task, values in zip(tasks, found["reports"], strict=True)
         },
         largest_examples=found["largestExamples"],

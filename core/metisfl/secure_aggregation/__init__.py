@@ -11,7 +11,7 @@ the `Roster`. A round that is tried again is another session, with new keys. The
     ShareKeys               session.share(roster, position): the controller passes each encrypted share on
     MaskedInputCollection   session.accept(shares), Quantisation.quantise(update), session.mask(values): the controller
                             adds up what arrives, modulo 2³². It stores the sum and whose updates are in it
-    ConsistencyCheck        session.confirm(contributors), only with identity keys (`identities`)
+    ConsistencyCheck        session.attest() and session.confirm(contributors), only with identity keys (`identities`)
     Unmasking               session.answer(contributors): with enough answers, `Unmasking` gives the masks that are left
                             in the sum. apply_masks removes them, and Quantisation.restore gives the mean
 

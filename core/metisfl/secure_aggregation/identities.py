@@ -9,6 +9,18 @@ Bonawitz et al. add against an active adversary:
 - ConsistencyCheck: a learner answers only after that many have confirmed the same contributors, and that they were told
   the same about the session. Otherwise a controller could, for example, have all but one train from a model that gives
   no updates.
+
+That many confirmations do not protect a contributor that is not among them: the others could be told a model that gives
+no updates, and open its seed. So a learner answers only if *every* contributor has signed what it was told itself. As
+a contributor may be lost before it confirms, it sends an *attestation* with its masked values: a signature of the same
+statement without the contributors, who are not known yet. The controller passes that on in place of a missing
+confirmation. A controller that withholds both only keeps the sum closed.
+
+Earlier learners send no attestation, and are exempt. Their signed keys show that (`Announcement.attests`), so the
+controller cannot make another learner look like one.
+
+Deriving the masks from the statement would protect as well. But earlier controllers could then not remove the masks of
+lost learners, and a difference would give a meaningless sum instead of an error.
 """
 
 from __future__ import annotations
@@ -16,12 +28,23 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.roster import Announcement, Roster
+
+
+class Told(NamedTuple):
+    """What must be the same for all contributors, besides the roster."""
+
+    task: str
+    """The model and the settings of the training, or the question of a sum."""
+
+    terms: str = ""
+    """Further settings, which earlier learners do not compare."""
 
 
 @dataclass(frozen=True)
@@ -38,7 +61,7 @@ class Identities:
         return 2 * len(self.known) // 3 + 1
 
     def sign_keys(self, keys: Announcement) -> Announcement:
-        identity = self.own.public_key().public_bytes_raw()
+        identity, keys = self.own.public_key().public_bytes_raw(), keys.attesting()
         return replace(keys, identity=identity, signature=self.own.sign(_keys(keys)))
 
     def check(self, roster: Roster) -> None:
@@ -62,15 +85,19 @@ class Identities:
                 f"identity keys it must be at least {self.min_contributors}"
             )
 
-    def confirm(self, roster: Roster, contributors: Collection[int], told: str) -> bytes:
-        """This learner's signature. `told`: what else must be the same for all learners."""
+    def attest(self, roster: Roster, told: Told) -> bytes:
+        """This learner's signature of what is behind its masked values."""
+        return self.own.sign(_attested(roster, told))
+
+    def confirm(self, roster: Roster, contributors: Collection[int], told: Told) -> bytes:
+        """This learner's signature of that and of the contributors."""
         return self.own.sign(_statement(roster, contributors, told))
 
     def check_confirmations(
-        self, roster: Roster, contributors: Collection[int], told: str, confirmations: Mapping[int, bytes]
+        self, roster: Roster, contributors: Collection[int], told: Told, confirmations: Mapping[int, bytes]
     ) -> None:
         """`confirmations`: signatures by position. Raises SecureAggregationError if too few are the contributors', and
-        for the same statement."""
+        for the same statement, or if a contributor has neither confirmed nor attested what this learner was told."""
         statement = _statement(roster, contributors, told)
         valid = [
             position
@@ -82,17 +109,34 @@ class Identities:
                 f"{len(valid)} learners have confirmed what this one was told, {self.min_contributors} are needed: the "
                 "controller has told learners different contributors, models or settings"
             )
+        attested = _attested(roster, told)
+        for position in sorted(set(contributors).difference(valid)):
+            member = roster.members[position]
+            if member.attests and not _is_signed(member.identity, confirmations.get(position, b""), attested):
+                raise SecureAggregationError(
+                    f"the contributor at position {position} has not signed what this learner was told: the controller "
+                    "has told learners different contributors, models or settings, or has not passed on its signature"
+                )
 
 
 def _keys(member: Announcement) -> bytes:
     return b"metisfl/keys" + member.encryption_key + member.mask_key + member.seed_digest
 
 
-def _statement(roster: Roster, contributors: Collection[int], told: str) -> bytes:
-    """Its learners' keys are in it, which are new in every session, so it cannot be used in another one."""
+def _statement(roster: Roster, contributors: Collection[int], told: Told) -> bytes:
+    """With an earlier learner among the contributors, it is the statement that this one signs."""
+    compared = told if all(roster.members[position].attests for position in contributors) else [told.task]
+    return json.dumps(["metisfl/contributors", *_session(roster), sorted(contributors), *compared]).encode()
+
+
+def _attested(roster: Roster, told: Told) -> bytes:
+    return json.dumps(["metisfl/attestation", *_session(roster), *told]).encode()
+
+
+def _session(roster: Roster) -> list[object]:
+    """The learners' keys are new in every session, so a signature of this cannot be used in another one."""
     members = [(_keys(member) + member.identity).hex() for member in roster.members]
-    parts = ["metisfl/contributors", roster.session, roster.min_contributors, members, sorted(contributors), told]
-    return json.dumps(parts).encode()
+    return [roster.session, roster.min_contributors, members]
 
 
 def _is_signed(identity: bytes, signature: bytes, content: bytes) -> bool:

@@ -15,6 +15,7 @@ from metisfl.secure_aggregation.errors import SecureAggregationError
 
 KEY_BYTES = 32
 MASK_KEY_BYTES = 16
+SIGNATURE_BYTES = 64
 _NONCE_BYTES = 12
 
 

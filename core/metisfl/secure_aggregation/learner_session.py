@@ -12,14 +12,16 @@ from numpy.typing import NDArray
 
 from metisfl.secure_aggregation import keys, shamir
 from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.secure_aggregation.identities import Identities
+from metisfl.secure_aggregation.identities import Identities, Told
 from metisfl.secure_aggregation.masks import Mask, apply_masks
 from metisfl.secure_aggregation.roster import Announcement, Roster
+
+_NOTHING = Told("")
 
 
 class LearnerSession:
     """The secrets of one learner in one session, and the steps that it takes with them, each once and in this order:
-    `share`, `accept`, `mask`, with identity keys `confirm`, and `answer`.
+    `share`, `accept`, `mask`, with identity keys `attest` and `confirm`, and `answer`.
 
     What must not happen twice with different content raises SecureAggregationError the second time. Callers keep what
     they sent, and send the same bytes again if need be. Secrets are dropped as soon as no later step needs them.
@@ -42,6 +44,8 @@ class LearnerSession:
         self._masks: list[Mask] | None = None
         self._held: dict[int, tuple[bytes, bytes]] = {}
         """Shares of neighbours and its own: of the seed, and of the mask key."""
+        self._told = _NOTHING
+        """What is behind the masked values."""
         self._contributors: frozenset[int] | None = None
         """Those that this learner has confirmed or answered for."""
 
@@ -98,35 +102,41 @@ class LearnerSession:
         self._encryption_key = self._mask_key = None
         self._seed = b""
 
-    def mask(self, values: NDArray[np.uint32], threads: int = 1) -> None:
-        """Hide a quantised update, in place.
+    def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING) -> None:
+        """Hide a quantised update, in place. `told`: what it results from, which learners with identity keys compare.
 
         Only one vector: the difference of two under the same masks would be the difference of the updates.
         """
         if not self._masks:
             raise SecureAggregationError("a session masks one update, after the neighbours' shares have come")
-        masks, self._masks = self._masks, []
+        masks, self._told, self._masks = self._masks, told, []
         apply_masks(values, masks, threads=threads)
 
-    def confirm(self, contributors: Collection[int], told: str) -> bytes:
-        """Sign who has contributed, and what else this learner was `told` that must be the same for all."""
+    def attest(self) -> bytes:
+        """Sign what this learner was told, to be sent with the masked values. Empty without identity keys."""
+        if self._roster is None or self._masks != []:
+            raise SecureAggregationError("this learner has not masked an update in this session")
+        return b"" if self._identities is None else self._identities.attest(self._roster, self._told)
+
+    def confirm(self, contributors: Collection[int]) -> bytes:
+        """Sign who has contributed, and what this learner was told."""
         roster, named = self._check(contributors)
         if self._identities is None:
             raise SecureAggregationError("this learner has no identity key")
         self._contributors = named
-        return self._identities.confirm(roster, named, told)
+        return self._identities.confirm(roster, named, self._told)
 
     def answer(
-        self, contributors: Collection[int], told: str = "", confirmations: Mapping[int, bytes] = MappingProxyType({})
+        self, contributors: Collection[int], confirmations: Mapping[int, bytes] = MappingProxyType({})
     ) -> dict[int, bytes]:
         """One share of each neighbour and of itself: of the seed if it contributed, else of the mask key.
 
         For one set of contributors only, as two sums would differ by single updates. With identity keys,
-        `confirmations` are what `confirm` has returned to the contributors, by position.
+        `confirmations` are what `confirm` or else `attest` has returned to the contributors, by position.
         """
         roster, named = self._check(contributors)
         if self._identities is not None:
-            self._identities.check_confirmations(roster, named, told, confirmations)
+            self._identities.check_confirmations(roster, named, self._told, confirmations)
         self._contributors = named
         self._held = {
             owner: (of_seed, b"") if owner in named else (b"", of_key)

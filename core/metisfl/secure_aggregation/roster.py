@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
@@ -12,6 +12,10 @@ from metisfl.secure_aggregation.keys import KEY_BYTES
 
 MIN_CONTRIBUTORS = 3
 """Each learner knows its own update and the sum. With two learners, each would know the other's update."""
+
+_ATTESTS = 0x80
+"""In the last byte of the encryption key. X25519 never sets this bit, and ignores it (RFC 7748, section 5). Unlike a
+new field, earlier controllers pass it on, and it is part of the signature that earlier learners verify."""
 
 
 @dataclass(frozen=True)
@@ -36,6 +40,15 @@ class Announcement:
     def __post_init__(self) -> None:
         if any(len(each) != KEY_BYTES for each in (self.encryption_key, self.mask_key, self.seed_digest)):
             raise SecureAggregationError(f"keys and digests have {KEY_BYTES} bytes")
+
+    @property
+    def attests(self) -> bool:
+        """Whether the learner attests what it masks (`identities`). Learners before 0.4.0 do not."""
+        return bool(self.encryption_key[-1] & _ATTESTS)
+
+    def attesting(self) -> Announcement:
+        """The same keys, of a learner that `attests`."""
+        return replace(self, encryption_key=self.encryption_key[:-1] + bytes([self.encryption_key[-1] | _ATTESTS]))
 
 
 @dataclass(frozen=True)

@@ -56,6 +56,9 @@ class MaskingPolicy(SpecModel):
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
     """Minimum number of updates in a sum."""
 
+    require_attestations: bool | None = None
+    """With identity keys: refuse learners and controllers of releases without attestations."""
+
 
 class BudgetPolicy(SpecModel):
     """The site's own privacy budget, for all federations together."""

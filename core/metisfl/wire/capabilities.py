@@ -75,6 +75,12 @@ IDENTITY_KEYS = Capability(
     since="0.2.0",
     meaning="pass on what learners sign with their identity keys",
 )
+ATTESTATIONS = Capability(
+    pb.CAPABILITY_ATTESTATIONS,
+    name="Attestations",
+    since="0.4.0",
+    meaning="pass on the signatures that learners send with their masked values",
+)
 ATTACHMENTS = Capability(
     pb.CAPABILITY_ATTACHMENTS,
     name="Attachments",
@@ -161,6 +167,7 @@ KNOWN = (
     PARTIAL_MODELS,
     SECURE_AGGREGATION,
     IDENTITY_KEYS,
+    ATTESTATIONS,
     ATTACHMENTS,
     TABLES,
     STABLE_SPLIT,

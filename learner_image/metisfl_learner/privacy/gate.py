@@ -138,7 +138,7 @@ class Gate:
     def protection(self, terms: Terms, threads: int, log: ContextLogger, warn: Warn) -> Protection:
         """A new protection for accepted terms."""
         masking = None if self._rules is None else self._rules.spec.secure_aggregation
-        return self.safeguards.protection(terms, threads, log, warn, masking.min_contributors if masking else 0)
+        return self.safeguards.protection(terms, threads, log, warn, masking)
 
     @property
     def budget(self) -> pb.DifferentialPrivacy | None:

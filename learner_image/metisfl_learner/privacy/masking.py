@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
+from copy import copy
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -17,7 +18,7 @@ from numpy.typing import NDArray
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.secure_aggregation.identities import Identities
+from metisfl.secure_aggregation.identities import Identities, Told
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.roster import Roster
@@ -27,6 +28,7 @@ from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.masked import is_quantised, masked_parts, masked_values
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.protection import Protection, model_digest
+from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, UpdateEncoder
 from metisfl_learner.updates.results import Result
 
@@ -44,19 +46,45 @@ class _Session:
     roster: pb.Roster | None = None
     content: asyncio.Future[Content] | None = None
     """The content to upload. It is created once, so that repeated uploads have the same bytes."""
-    trained_from: tuple[str | float, ...] = ()
-    """Of the result that was masked."""
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """What a learner with an identity key compares with the others, and what it does if they cannot."""
+
+    for_sums: str = ""
+    for_training: str = ""
+    """The terms that decide what a learner's values mean."""
+
+    is_controller_outdated: bool = False
+    is_required: bool = False
+    """The policy refuses learners that do not attest."""
+
+    @classmethod
+    def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
+        noise = terms.differential_privacy or pb.DifferentialPrivacy()
+        common = [terms.table, terms.analyses, terms.stable_split, noise.epsilon, noise.delta, noise.clip_norm]
+        common += [noise.noise_multiplier, noise.persons]
+        # A learner that joins during the sums may know statistics that the others do not have yet.
+        scaled = [*common, terms.statistics, terms.preparation]
+        return cls(json.dumps(common), json.dumps(scaled), not terms.passes_attestations, is_required)
 
 
 class Masks(Protection):
     """Masks the results of one learner."""
 
     def __init__(
-        self, terms: pb.SecureAggregation, threads: int, warn: Warn, identities: Identities | None = None
+        self,
+        terms: pb.SecureAggregation,
+        threads: int,
+        warn: Warn,
+        identities: Identities | None = None,
+        comparison: Comparison | None = None,
     ) -> None:
         """`identities`: if this learner knows the others' identity keys."""
         self._terms = terms
         self._identities = identities
+        self._comparison = comparison or Comparison()
         self._threads = threads
         self._warn = warn
         self._session: _Session | None = None
@@ -91,7 +119,9 @@ class Masks(Protection):
                         f"the controller would open sums of {step.roster.min_contributors} updates, and this learner "
                         f"has agreed to at least {self._terms.min_contributors}"
                     )
-                shares = session.secrets.share(_roster(step.roster), step.roster.position)
+                roster = _roster(step.roster)
+                self._check_releases(roster)
+                shares = session.secrets.share(roster, step.roster.position)
                 session.roster = step.roster
                 session.reply = pb.MaskingReply(task_id=task_id, shares=_shares(shares))
             case "shares" if not session.exchanged.is_set():
@@ -99,17 +129,41 @@ class Masks(Protection):
                 session.exchanged.set()
                 return None
             case "contributors" if self._identities is not None and not step.contributors.confirmations:
-                signature = session.secrets.confirm(step.contributors.positions, self._statement(session))
+                signature = session.secrets.confirm(step.contributors.positions)
                 return pb.LearnerMessage(masking=pb.MaskingReply(task_id=task_id, confirmed=signature))
             case "contributors":
                 confirmations = {share.position: share.content for share in step.contributors.confirmations}
-                opened = session.secrets.answer(step.contributors.positions, self._statement(session), confirmations)
+                opened = session.secrets.answer(step.contributors.positions, confirmations)
                 # Never sent unasked, after a broken stream: the round may have begun again, and then two sums would
                 # become known that can differ by one learner.
                 return pb.LearnerMessage(masking=pb.MaskingReply(task_id=task_id, opened=_shares(opened)))
             case "shares":
                 return None
         return pb.LearnerMessage(masking=session.reply)
+
+    def _check_releases(self, roster: Roster) -> None:
+        """Raises SecureAggregationError if the policy refuses a member."""
+        if self._identities is None:
+            return
+        if self._comparison.is_controller_outdated:
+            self._warn(
+                "AttestationsNotPassed",
+                "the controller's release does not pass on attestations, so a sum cannot be opened if a contributor "
+                "is lost after it has sent its values; upgrade the controller",
+            )
+        if not (count := sum(not member.attests for member in roster.members)):
+            return
+        self._identities.check(roster)  # A stranger is not to be taken for an earlier learner.
+        problem = f"the release of {count} of {len(roster.members)} learners does not attest what they were told"
+        if self._comparison.is_required:
+            raise SecureAggregationError(
+                f"{problem}, and this site's policy sets secureAggregation.requireAttestations; upgrade them"
+            )
+        self._warn(
+            "PeersNotAttesting",
+            f"{problem}, so a modified controller could single out an update by telling learners different models or "
+            "settings; upgrade all learners",
+        )
 
     @property
     def compares_trainings(self) -> bool:
@@ -124,13 +178,13 @@ class Masks(Protection):
         # The number of steps may differ between learners. `_weight` requires at least one.
         return digest, training.batch_size, training.learning_rate, training.proximal_mu
 
-    def _statement(self, session: _Session) -> str:
+    def _statement(self, session: _Session, task: tuple[str | float, ...]) -> str:
         """The settings that all contributors must agree on. By giving learners different ones, a controller could make
         all updates but one negligible in the sum."""
         assert session.roster is not None
         terms = self._terms
         weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
-        return json.dumps([*session.trained_from, *weighing])
+        return json.dumps([*task, *weighing])
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         """Waits until the keys have been exchanged."""
@@ -141,18 +195,25 @@ class Masks(Protection):
             raise SecureAggregationError(f"there are no keys to mask the result of task {result.task_id}")
         await session.exchanged.wait()
         if session.content is None:
-            session.trained_from = result.trained_from
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
-        return replace(result, content=await asyncio.shield(session.content))
+        content, report = await asyncio.shield(session.content), copy(result.report)
+        report.attestation = session.secrets.attest()
+        return replace(result, content=content, report=report)
 
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
-        session = self._session
-        if session is None or session.task_id != task_id:
-            raise SecureAggregationError(f"there are no keys to mask the values of task {task_id}")
-        masked = words.copy()
-        session.secrets.mask(masked, self._threads)
-        session.trained_from = (question,)
+        session, masked = self._session_of_sum(task_id), words.copy()
+        told = Told(self._statement(session, (question,)), self._comparison.for_sums)
+        session.secrets.mask(masked, self._threads, told)
         return masked
+
+    def attest_sum(self, task_id: str) -> bytes:
+        return self._session_of_sum(task_id).secrets.attest()
+
+    def _session_of_sum(self, task_id: str) -> _Session:
+        session = self._session
+        if session is None or session.task_id != task_id or session.roster is None:
+            raise SecureAggregationError(f"there are no keys to mask the values of task {task_id}")
+        return session
 
     def _mask(self, session: _Session, result: Result, encoder: UpdateEncoder) -> Content:
         assert session.roster is not None
@@ -183,7 +244,8 @@ class Masks(Protection):
                 "rate, or use a larger privacy.secureAggregation.clippingRange",
                 private=f"{clipped} of {len(vector)} values",
             )
-        session.secrets.mask(vector, self._threads)
+        told = Told(self._statement(session, result.trained_from), self._comparison.for_training)
+        session.secrets.mask(vector, self._threads, told)
         return Content.of(pb.UPLOAD_KIND_UPDATE, encoder.uploads, section)
 
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:

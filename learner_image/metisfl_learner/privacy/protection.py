@@ -31,6 +31,10 @@ class Protection(ABC):
         """What to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this task has
         no reply any more. Called in a thread. Raises SecureAggregationError."""
 
+    def attest_sum(self, task_id: str) -> bytes:
+        """The signature to send with what `protect_sum` has returned, if the learner has an identity key."""
+        return b""
+
     async def read(self, received: ReceivedModel, version: int, layout: Layout) -> ReceivedModel:
         """The model in a downloaded version. Raises EncryptionError."""
         return received

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey
@@ -20,10 +21,13 @@ from metisfl_learner.learner import Weights
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.ckks import Ckks
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
-from metisfl_learner.privacy.masking import Masks
+from metisfl_learner.privacy.masking import Comparison, Masks
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.swarm import Swarm
 from metisfl_learner.terms import Terms
+
+if TYPE_CHECKING:
+    from metisfl.sites.policy import MaskingPolicy
 
 _ENCRYPTED: Mapping[Scheme, Callable[[ModelKey, Terms], Protection]] = {Scheme.SWARM: Swarm, Scheme.CKKS: Ckks}
 
@@ -106,17 +110,26 @@ class Safeguards:
         ones, for example if the model is a global variable, and initial weights are sent in the clear."""
         return self._untrained.setdefault(layout.digest, untrained)
 
-    def protection(self, terms: Terms, threads: int, log: ContextLogger, warn: Warn, contributors: int) -> Protection:
-        """A new protection for accepted terms. `contributors`: the policy's least number of updates in a sum."""
+    def protection(
+        self, terms: Terms, threads: int, log: ContextLogger, warn: Warn, policy: MaskingPolicy | None
+    ) -> Protection:
+        """A new protection for accepted terms. Raises FatalError if the policy needs an identity key."""
         if self._key is not None:
             log.info("models are encrypted with the model key %s", self._key.fingerprint)
             return _ENCRYPTED[terms.transport.scheme](self._key, terms)
         if terms.evaluator or terms.secure_aggregation is None:
             return Clear()
+        is_required = bool(policy and policy.require_attestations)
+        if is_required and self._identities is None:
+            raise FatalError(
+                ExitCode.SETTINGS,
+                "the policy sets secureAggregation.requireAttestations, and this learner has no identity key; join "
+                "with --identity and --peers",
+            )
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         required = copy(terms.secure_aggregation)
-        required.min_contributors = max(self._guarantees.min_contributors, contributors)
-        return Masks(required, threads, warn, self._identities)
+        required.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
+        return Masks(required, threads, warn, self._identities, Comparison.of(terms, is_required=is_required))
 
     def _offered(self, terms: Terms) -> Guarantees:
         budget = terms.differential_privacy or pb.DifferentialPrivacy()

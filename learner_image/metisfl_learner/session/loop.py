@@ -198,9 +198,14 @@ class Session:
         terms = self._terms
         assert terms is not None
         gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings)
+
+        def warn(reason: str, message: str, *, private: str = "") -> None:
+            if warnings.add(reason, message):
+                self._log.warning("%s", f"{message} ({private})" if private else message)
+
         sums = SumsSession(
             None if terms.evaluator else contribution,
-            self._gate.protection(terms, 1, self._log, lambda *_, **__: None).for_sums(),
+            self._gate.protection(terms, 1, self._log, warn).for_sums(),
             self._worker,
             self._log,
             self._retries.contact,

@@ -63,7 +63,8 @@ class SumsSession:
             if step is not None:
                 return pb.SumMessage(task_id=task.task_id, masking=step.masking)
             words = await asyncio.to_thread(self.protection.protect_sum, task.task_id, self._question, self._words)
-            return pb.SumMessage(task_id=task.task_id, values=words.tobytes())
+            attestation = self.protection.attest_sum(task.task_id)
+            return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
         except ValueError as error:
             self.log.warning("no contribution to the sum: %s", error)
             text = shareable_text(error, share_text=True)  # never the cells that an error of a table quotes

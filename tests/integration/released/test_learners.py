@@ -13,6 +13,8 @@ from typing import Any
 import numpy as np
 import pytest
 import yaml
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from safetensors.numpy import load_file
 
 from tests.integration.released.release import METISFL, ROOT, Release, unpacked
@@ -142,6 +144,46 @@ def test_a_site_of_the_fourth_release_answers_each_type_of_analysis(
     check_results(results, tmp_path)
     complete = unpacked(STORED_FOURTH, tmp_path / "stored") / "analyses" / "complete"
     check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", ["site", "controller"])
+async def test_identity_keys_work_with_the_third_release(third_release: Release, earlier: str, tmp_path: Path) -> None:
+    shutil.copy(LEARNER, tmp_path)
+    keys = [Ed25519PrivateKey.generate() for _ in range(3)]
+    public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
+    (tmp_path / "peers").write_bytes(b"\n".join(public))
+    spec = MASKS | {
+        "learner": {"entrypoint": "step_learner:StepLearner"},
+        "learnerGroups": [{"name": "sites", "external": True, "maxLearners": 3}],
+        "selection": {"minLearners": 3},
+        "termination": {"maxRounds": ROUNDS},
+    }
+    (tmp_path / "federation.yaml").write_text(yaml.safe_dump(yaml.safe_load(EXAMPLE.read_text()) | {"spec": spec}))
+    bundle, processes = tmp_path / "out" / "bundles" / "sites.yaml", []
+
+    async def start(is_earlier: bool, *arguments: str) -> None:
+        environment = third_release.environment if is_earlier else None
+        processes.append(await asyncio.create_subprocess_exec(*METISFL, *arguments, cwd=tmp_path, env=environment))
+
+    try:
+        await start(earlier == "controller", "run", "federation.yaml", "--output", "out", "--no-progress")
+        await until(bundle.exists, 100)
+        for number, key in enumerate(keys):
+            (tmp_path / f"key-{number}").write_bytes(
+                key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+            )
+            options = (f"--state-dir=site-{number}", f"--identity=key-{number}", "--peers=peers")
+            await start(earlier == "site" and number == 0, "join", str(bundle), *options)
+        assert await asyncio.wait_for(asyncio.gather(*(each.wait() for each in processes)), 200) == [0] * 4
+    finally:
+        for process in processes:
+            with suppress(ProcessLookupError):
+                process.kill()
+    weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
+    np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
+    reasons = {each["reason"] for each in json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]}
+    assert ("PeersNotAttesting" if earlier == "site" else "AttestationsNotPassed") in reasons
 
 
 def check_steps(output: Path) -> None:

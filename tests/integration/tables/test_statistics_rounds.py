@@ -17,6 +17,9 @@ from sklearn.metrics import roc_auc_score
 from metisfl import read_model
 from metisfl.encryption.files import decrypt_file
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.identities import Identities
+from metisfl.secure_aggregation.roster import Announcement
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.questions import Moments, Presence
@@ -159,6 +162,27 @@ async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkey
     values = [np.frombuffer(message.values, np.uint32) for message in sent if message.values]
     assert len(values) == sum(bool(message.masking.confirmed) for message in sent) == 3 * 4  # sites and questions
     assert all(len(set(words)) >= len(words) - 1 for words in values)
+
+
+async def test_with_identity_keys_a_sum_is_opened_although_a_contributor_does_not_confirm(tmp_path, monkeypatch):
+    known, confirm = identities(4), Identities.confirm
+
+    def fails_at_one_site(self, *arguments):
+        if self is known[0]:
+            raise SecureAggregationError("the keys are gone")
+        return confirm(self, *arguments)
+
+    monkeypatch.setattr(Identities, "confirm", fails_at_one_site)
+    async with federation_of(tmp_path, 4, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(known)))
+        assert_statistics(await get("statistics"), range(4))
+
+
+async def test_sums_warn_of_learners_that_do_not_attest(tmp_path, monkeypatch):
+    monkeypatch.setattr(Announcement, "attesting", lambda self: self)
+    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(identities(3))))
+        assert "PeersNotAttesting" in [each["reason"] for each in (await get("federation"))["warnings"]]
 
 
 async def test_with_ckks_the_values_are_masked_and_the_decrypted_model_has_its_scaling(tmp_path, monkeypatch):

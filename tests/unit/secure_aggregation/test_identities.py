@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
-from metisfl.secure_aggregation.identities import Identities
+from metisfl.secure_aggregation.identities import Identities, Told
 from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl.secure_aggregation.masks import apply_masks
 from metisfl.secure_aggregation.roster import Announcement, Roster
@@ -28,14 +28,14 @@ def roster_of(learners: Sequence[LearnerSession], min_contributors: int = 4) -> 
     return Roster("s", tuple(each.announcement for each in learners), min_contributors)
 
 
-def masked(learners: Sequence[LearnerSession], roster: Roster) -> np.ndarray:
+def masked(learners: Sequence[LearnerSession], roster: Roster, models: str = "AAAAA") -> np.ndarray:
     """All of them exchange keys and upload; the sum is returned."""
     sent = [session.share(roster, at) for at, session in enumerate(learners)]
     total = np.zeros(40, np.uint32)
     for at, session in enumerate(learners):
         session.accept({other: shares[at] for other, shares in enumerate(sent) if other != at})
         vector = UPDATES[at].copy()
-        session.mask(vector)
+        session.mask(vector, told=Told(models[at]))
         total += vector
     return total
 
@@ -44,10 +44,10 @@ def test_the_sum_is_opened_after_more_than_two_thirds_have_confirmed_it() -> Non
     learners = sessions()
     roster = roster_of(learners)
     total = masked(learners, roster)
-    confirmations = {at: learners[at].confirm(LEARNERS, "the same") for at in range(4)}
+    confirmations = {at: learners[at].confirm(LEARNERS) for at in range(4)} | {4: learners[4].attest()}
     unmasking = Unmasking(roster, LEARNERS, LEARNERS)
     for at in range(4):
-        unmasking.add(at, learners[at].answer(LEARNERS, "the same", confirmations))
+        unmasking.add(at, learners[at].answer(LEARNERS, confirmations))
     apply_masks(total, unmasking.masks())
     assert np.array_equal(total, UPDATES.sum(axis=0, dtype=np.uint32))
 
@@ -92,10 +92,13 @@ def test_more_than_two_thirds_have_to_contribute(count: int, least: int) -> None
 def test_learners_that_were_told_different_things_answer_nothing() -> None:
     """One trains from another model than the others, whose updates the controller knows."""
     learners = sessions()
-    masked(learners, roster_of(learners))
-    confirmations = {at: learners[at].confirm(LEARNERS, "a model" if at == 0 else "another") for at in LEARNERS}
+    masked(learners, roster_of(learners), "BAAAA")
+    confirmations = {at: learners[at].confirm(LEARNERS) for at in LEARNERS}
     with pytest.raises(SecureAggregationError, match=r"1 learners have confirmed .* 4 are needed"):
-        learners[0].answer(LEARNERS, "a model", confirmations)
+        learners[0].answer(LEARNERS, confirmations)
+    for other in learners[1:]:
+        with pytest.raises(SecureAggregationError, match="position 0 has not signed"):
+            other.answer(LEARNERS, confirmations)
 
 
 def test_confirmations_of_other_contributors_or_of_another_session_do_not_count() -> None:
@@ -103,15 +106,15 @@ def test_confirmations_of_other_contributors_or_of_another_session_do_not_count(
     learners, before = sessions(known), sessions(known)
     masked(learners, roster_of(learners))
     masked(before, roster_of(before))
-    old = {at: before[at].confirm(LEARNERS, "") for at in LEARNERS}
-    learners[0].confirm(LEARNERS, "")
+    old = {at: before[at].confirm(LEARNERS) for at in LEARNERS}
+    learners[0].confirm(LEARNERS)
     with pytest.raises(SecureAggregationError, match="0 learners have confirmed"):
-        learners[0].answer(LEARNERS, "", old)
-    fewer = {at: learners[at].confirm({0, 1, 2, 3}, "") for at in range(1, 4)}
+        learners[0].answer(LEARNERS, old)
+    fewer = {at: learners[at].confirm({0, 1, 2, 3}) for at in range(1, 4)}
     with pytest.raises(SecureAggregationError, match="0 learners have confirmed"):
-        learners[0].answer(LEARNERS, "", fewer)
+        learners[0].answer(LEARNERS, fewer)
     with pytest.raises(SecureAggregationError, match="other contributors"):
-        learners[1].confirm(LEARNERS, "")
+        learners[1].confirm(LEARNERS)
 
 
 def test_without_confirmations_there_is_no_answer() -> None:

@@ -20,6 +20,8 @@ class TrainingReport:
     """As in `EvaluationReport`."""
     used_examples: int = field(default=0, kw_only=True)
     """The number of different examples in the steps; 0 if the learner has not sent it."""
+    attestation: bytes = field(default=b"", kw_only=True)
+    """With identity keys: the learner's signature of what it was told (`metisfl.secure_aggregation.identities`)."""
 
     def combined_with(self, later: TrainingReport) -> TrainingReport:
         """The sum of both, for a learner with several updates in one version."""

@@ -39,6 +39,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.secure_aggregation."""
     CAPABILITY_IDENTITY_KEYS: _Capability.ValueType  # 5
     """MaskingKeys.identity."""
+    CAPABILITY_ATTESTATIONS: _Capability.ValueType  # 72
+    """TrainingReport.attestation and SumMessage.attestation."""
     CAPABILITY_ATTACHMENTS: _Capability.ValueType  # 6
     """Task.download and Task.granted."""
     CAPABILITY_PRIVATE_TRAINING: _Capability.ValueType  # 30
@@ -82,6 +84,8 @@ CAPABILITY_SECURE_AGGREGATION: Capability.ValueType  # 4
 """JoinResponse.secure_aggregation."""
 CAPABILITY_IDENTITY_KEYS: Capability.ValueType  # 5
 """MaskingKeys.identity."""
+CAPABILITY_ATTESTATIONS: Capability.ValueType  # 72
+"""TrainingReport.attestation and SumMessage.attestation."""
 CAPABILITY_ATTACHMENTS: Capability.ValueType  # 6
 """Task.download and Task.granted."""
 CAPABILITY_PRIVATE_TRAINING: Capability.ValueType  # 30
@@ -996,7 +1000,7 @@ class MaskingKeys(_message.Message):
     IDENTITY_FIELD_NUMBER: _builtins.int
     SIGNATURE_FIELD_NUMBER: _builtins.int
     encryption_key: _builtins.bytes
-    """X25519."""
+    """X25519. The highest bit of encryption_key, which X25519 ignores, says that the learner attests what it masks."""
     mask_key: _builtins.bytes
     seed_digest: _builtins.bytes
     """SHA-256 of the seed of the learner's own mask."""
@@ -1108,7 +1112,7 @@ class Contributors(_message.Message):
     def positions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def confirmations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Share]:
-        """Their signatures."""
+        """Their signatures: of each its confirmation, or else its attestation."""
 
     def __init__(
         self,
@@ -1734,6 +1738,7 @@ class TrainingReport(_message.Message):
     UNDEFINED_METRICS_FIELD_NUMBER: _builtins.int
     METRICS_FOR_MEANS_FIELD_NUMBER: _builtins.int
     USED_EXAMPLES_FIELD_NUMBER: _builtins.int
+    ATTESTATION_FIELD_NUMBER: _builtins.int
     EVALUATION_FIELD_NUMBER: _builtins.int
     PRIVACY_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
@@ -1746,6 +1751,8 @@ class TrainingReport(_message.Message):
     """The number of different examples in the training's steps. Only learners behind their site's own aggregator send
     it, which applies the site's policy to the total. 0: not known.
     """
+    attestation: _builtins.bytes
+    """With identity keys: a signature of the model and the settings behind the masked update."""
     @_builtins.property
     def metrics(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]: ...
     @_builtins.property
@@ -1777,12 +1784,13 @@ class TrainingReport(_message.Message):
         undefined_metrics: _abc.Iterable[_builtins.str] | None = ...,
         metrics_for_means: _abc.Iterable[_model_pb2.Metric] | None = ...,
         used_examples: _builtins.int = ...,
+        attestation: _builtins.bytes = ...,
         evaluation: Global___Evaluation | None = ...,
         privacy: Global___PrivacySpent | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "privacy", b"privacy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1971,12 +1979,15 @@ class SumMessage(_message.Message):
     MASKING_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    ATTESTATION_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     task_id: _builtins.str
     values: _builtins.bytes
     """32-bit words, little-endian (metisfl.wire.sums)."""
     failure: _builtins.str
     """Why the learner does not contribute."""
+    attestation: _builtins.bytes
+    """With masked `values`: as in TrainingReport."""
     @_builtins.property
     def masking(self) -> Global___MaskingReply: ...
     @_builtins.property
@@ -1992,10 +2003,11 @@ class SumMessage(_message.Message):
         masking: Global___MaskingReply | None = ...,
         failure: _builtins.str = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
+        attestation: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "masking", b"masking", "reply", b"reply", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "failure", b"failure", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_reply: _TypeAlias = _typing.Literal["values", "masking", "failure"]  # noqa: Y015
     _WhichOneofArgType_reply: _TypeAlias = _typing.Literal["reply", b"reply"]  # noqa: Y015

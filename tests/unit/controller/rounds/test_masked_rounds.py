@@ -55,6 +55,10 @@ class SimulatedLearner:
     uploads: dict[str, np.ndarray] = field(default_factory=dict)
     shared: dict[str, masks.SecretsShared] = field(default_factory=dict)
 
+    def uploaded(self, task: Any) -> m.UpdateVerified:
+        attestation = self.sessions[str(task)].attest() if str(task) in self.sessions else b""
+        return m.UpdateVerified(task, m.TrainingReport(self.examples, 1, attestation=attestation))
+
     def does(self, command: Any) -> list[m.Event]:
         """What it tells the controller."""
         task = command.task
@@ -64,7 +68,7 @@ class SimulatedLearner:
             case m.Dispatch() if task.kind is Kind.EVALUATE:
                 return [m.TaskFailed(task)]
             case m.Dispatch(resend=True):
-                return [m.UpdateVerified(task, m.TrainingReport(self.examples, 1))] if str(task) in self.uploads else []
+                return [self.uploaded(task)] if str(task) in self.uploads else []
             case m.Dispatch():
                 self.running = str(task)
                 self.sessions = {str(task): self.sessions.get(str(task)) or LearnerSession(self.identities)}
@@ -85,11 +89,11 @@ class SimulatedLearner:
                 session.accept(shares)
                 self.uploads = {str(task): update(self.name, task.base_version)}
                 session.mask(self.uploads[str(task)])
-                return [m.UpdateVerified(task, m.TrainingReport(self.examples, 1))]
+                return [self.uploaded(task)]
             case masks.AskForShares(_, contributors, confirmations) if self.identities and not confirmations:
-                return [masks.ContributorsConfirmed(task, session.confirm(contributors, ""))]
+                return [masks.ContributorsConfirmed(task, session.confirm(contributors))]
             case masks.AskForShares(_, contributors, confirmations):
-                shares = session.answer(contributors, "", confirmations)
+                shares = session.answer(contributors, confirmations)
                 return [masks.SharesOpened(task, dict.fromkeys(shares, bytes(66)) if self.answers_wrongly else shares)]
         raise AssertionError(command)
 
@@ -431,6 +435,19 @@ def test_every_committed_sum_is_exact_under_random_faults(seed: int) -> None:
     end = f.run()
     assert end.complete, end.message
     assert [commit.number for commit in f.commits] == list(range(1, ROUNDS + 1))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_with_identity_keys_a_sum_is_opened_without_a_contributor_that_is_lost_before_it_confirms(restarts) -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if isinstance(command, masks.AskForShares) and site.name == "a-0" and site.sessions:
+            site.sessions.clear()
+            f.restarts = restarts
+
+    f = Simulation(4, fault, quorum_percent=100, identities=identities(4))
+    end = f.run()
+    assert end.complete, end.message
+    assert [(len(commit.contributors), commit.attempts) for commit in f.commits] == [(4, 1)] * ROUNDS
 
 
 def test_a_learner_that_refuses_to_answer_ends_the_federation_with_the_reason() -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.keys import SIGNATURE_BYTES
 from metisfl.secure_aggregation.masks import apply_masks
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
@@ -85,6 +86,7 @@ class MaskedAttempt(ClearAttempt):
         super().__init__(streams, learners, question, shape, seconds)
         self._min_contributors = min_contributors
         self._positions: dict[str, int] = {}
+        self._attestations: dict[int, bytes] = {}
 
     async def collect(self) -> Set[str]:
         roster = await self._fix_roster()
@@ -104,8 +106,10 @@ class MaskedAttempt(ClearAttempt):
             mine = {sender: sent[position] for sender, sent in shares.items() if position in sent}
             return pb.MaskingStep(shares=shares_message(mine))
 
-        def add(_: int, message: pb.SumMessage) -> None:
+        def add(position: int, message: pb.SumMessage) -> None:
             self._total += signed_words(message.values, self._shape)
+            if message.attestation:
+                self._attestations[position] = message.attestation[:SIGNATURE_BYTES]
 
         shared = await self._step(self._positions, with_roster, keep_shares, STEP_SECONDS)
         self._contributors = await self._step(shared, with_shares, add, self._seconds)
@@ -128,6 +132,7 @@ class MaskedAttempt(ClearAttempt):
 
         if unmasking.roster.has_identities:
             await self._step(self._contributors, contributors(), confirm, STEP_SECONDS)
+            confirmations = self._attestations | confirmations
         await self._step(self._contributors, contributors(), answer, STEP_SECONDS)
         words = self._total.astype(np.uint32)
         await asyncio.to_thread(lambda: apply_masks(words, unmasking.masks()))

@@ -3,7 +3,8 @@
 The sum is on disk by then, so a restarted controller continues here. Learners answer for one set of contributors
 only: if too few do, the round begins again with the same contributors.
 
-Learners with identity keys first confirm the contributors to each other.
+Learners with identity keys first confirm the contributors to each other. For a contributor that is lost before it
+confirms, the others get the attestation that came with its update.
 """
 
 from __future__ import annotations
@@ -106,6 +107,9 @@ class Opening:
         enough = len(self._confirmations) >= self.masked.roster.graph.threshold
         if enough and self._is_settled(missing, now):
             self._has_confirmations, self._enough_at = True, None
+            for task, report in self.masked.reports.items():
+                if report.attestation:
+                    self._confirmations.setdefault(self._positions[task.learner], report.attestation)
             for learner in self._positions:
                 self.appeared(learner)
 

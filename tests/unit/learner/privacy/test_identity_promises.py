@@ -1,0 +1,306 @@
+"""The promises of docs/privacy/identity-keys.md, with a controller that tells sites different things and asks each."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field, replace
+from itertools import combinations
+from typing import Any
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+
+from metisfl.logs import logger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.identities import Identities
+from metisfl.secure_aggregation.masks import apply_masks
+from metisfl.secure_aggregation.roster import Roster
+from metisfl.secure_aggregation.unmasking import Unmasking
+from metisfl.sites.policy import MaskingPolicy, PolicySpec
+from metisfl.wire.announcements import from_message
+from metisfl.wire.capabilities import announced
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.safeguards import Safeguards
+from metisfl_learner.terms import Terms
+from tests.unit.learner.privacy.test_masking import BASE, LAYOUT, Site
+from tests.unit.secure_aggregation.sessions import identities
+
+LOG = logger("test")
+STRICT = MaskingPolicy(require_attestations=True)
+NOISE = {"epsilon": 1, "delta": 1e-5, "clip_norm": 1}
+
+
+class Earlier(Identities):
+    """The signatures of release 0.3.0, which accepts any sum that enough learners have confirmed."""
+
+    def sign_keys(self, keys):
+        signature = self.own.sign(b"metisfl/keys" + keys.encryption_key + keys.mask_key + keys.seed_digest)
+        return replace(keys, identity=self.own.public_key().public_bytes_raw(), signature=signature)
+
+    def attest(self, roster, told):
+        return b""
+
+    def confirm(self, roster, contributors, told):
+        members = [
+            (b"metisfl/keys" + each.encryption_key + each.mask_key + each.seed_digest + each.identity).hex()
+            for each in roster.members
+        ]
+        parts = ["metisfl/contributors", roster.session, roster.min_contributors, members, sorted(contributors)]
+        return self.own.sign(json.dumps([*parts, told.task]).encode())
+
+    def check_confirmations(self, roster, contributors, told, confirmations):
+        pass
+
+
+@dataclass
+class Story:
+    """What the controller tells one site."""
+
+    model: Any = field(default_factory=lambda: BASE)
+    frozen: bytes = b""
+    training: dict[str, Any] = field(default_factory=dict)
+    masking: dict[str, Any] = field(default_factory=dict)
+    joined: dict[str, Any] = field(default_factory=dict)
+    roster: dict[str, Any] = field(default_factory=dict)
+    question: str | None = None
+
+    @property
+    def terms(self):
+        masking = pb.SecureAggregation(**{"clipping_range": 2} | self.masking)
+        usual = {"codec": model_pb2.CODEC_FLOAT32, "capabilities": announced(), "secure_aggregation": masking}
+        return Terms.of(pb.JoinResponse(**usual | {"differential_privacy": NOISE} | self.joined))
+
+
+class Controller:
+    """Takes each step with every site, and goes on whoever refuses."""
+
+    def __init__(self, stories, keys=None, policy=None):
+        self.stories, self.everyone = stories, range(len(stories))
+        self.sites = [Site.of(at) for at in self.everyone]
+        self.warn, self.refusals, self.attestations, self.values = Mock(), {}, {}, {}
+        for site, story, own in zip(self.sites, stories, keys or identities(len(stories)), strict=True):
+            site.masker = Safeguards(own).protection(story.terms, 1, LOG, self.warn, policy)
+        self.members = [site.masker.begin(site.result.task_id).masking.keys for site in self.sites]
+        self.least = 2 * len(stories) // 3 + 1
+
+    def ask(self, step_for):
+        replies = {}
+        for at, site in enumerate(self.sites):
+            try:
+                replies[at] = site.respond(**step_for(at))
+            except SecureAggregationError as error:
+                self.refusals.setdefault(at, str(error))
+        return replies
+
+    def share(self):
+        usual = {"session": "s", "members": self.members, "min_contributors": self.least, "largest_examples": 100}
+        return self.ask(lambda at: {"roster": pb.Roster(**usual | self.stories[at].roster, position=at)})
+
+    async def collect(self):
+        sent = {at: contents(reply.shares) for at, reply in self.share().items()}
+        ready = self.ask(lambda at: {"shares": {"shares": shares({s: sent[s][at] for s in sent if s != at})}})
+        for at in ready:
+            site, story = self.sites[at], self.stories[at]
+            if story.question is None:
+                task = pb.Task(training=story.training, frozen_sha256=story.frozen)
+                result = replace(
+                    site.result, trained_from=await site.masker.describe_training(task, story.model, LAYOUT)
+                )
+                self.attestations[at] = (await site.masker.protect(result, site.encoder)).report.attestation
+            else:
+                words = np.full(4, 10**at, np.uint32)
+                self.values[at] = site.masker.protect_sum(site.result.task_id, story.question, words)
+                self.attestations[at] = site.masker.attest_sum(site.result.task_id)
+        return self
+
+    def confirmations(self, contributors_for):
+        replies = self.ask(lambda at: {"contributors": {"positions": contributors_for(at)}})
+        return {at: reply.confirmed for at, reply in replies.items()}
+
+    def answers(self, contributors, signatures):
+        replies = self.ask(lambda _: {"contributors": {"positions": contributors, "confirmations": shares(signatures)}})
+        return {at: contents(reply.opened) for at, reply in replies.items() if reply.opened.shares}
+
+    def answering(self, contributors):
+        """Who answers if the controller passes on, withholds or replaces the signature of any one site."""
+        confirmed = self.confirmations(lambda _: contributors)
+        attempts = [confirmed, self.attestations]
+        attempts += [{at: each for at, each in confirmed.items() if at != left} for left in self.everyone]
+        attempts += [confirmed | {at: each} for at, each in self.attestations.items()]
+        return {at for each in attempts for at in self.answers(contributors, each)}
+
+    def total(self, contributors, signatures):
+        roster = Roster("s", tuple(map(from_message, self.members)), self.least)
+        unmasking = Unmasking(roster, self.everyone, contributors)
+        for at, answer in self.answers(contributors, signatures).items():
+            unmasking.add(at, answer)
+        total = np.sum([self.values[at] for at in contributors], axis=0, dtype=np.uint32)
+        apply_masks(total, unmasking.masks())
+        return total[0]
+
+    @property
+    def warnings(self):
+        return {call.args[0] for call in self.warn.call_args_list}
+
+
+def shares(by_position):
+    return [pb.Share(position=at, content=content) for at, content in by_position.items()]
+
+
+def contents(message):
+    return {share.position: share.content for share in message.shares}
+
+
+def with_earlier(count, *positions):
+    return [Earlier(each.own, each.known) if at in positions else each for at, each in enumerate(identities(count))]
+
+
+SUM = Story(question="q")
+OTHER_TRAININGS = {
+    "model": Story(model=LAYOUT.pack({name: each + 1 for name, each in LAYOUT.views(BASE).items()})),
+    "frozen tensors": Story(frozen=b"other"),
+    "batch size": Story(training={"batch_size": 1}),
+    "learning rate": Story(training={"learning_rate": 9}),
+    "proximal term": Story(training={"proximal_mu": 9}),
+    "clipping range": Story(masking={"clipping_range": 9}),
+    "clip norm": Story(masking={"clip_norm": 9}),
+    "momentum": Story(masking={"local_momentum": 0.5}),
+    "weights": Story(roster={"largest_examples": 10**9}),
+    "table": Story(joined={"table": "{}", "stable_split": True}),
+    "statistics": Story(joined={"statistics": "{}"}),
+    "preparation": Story(joined={"preparation": "{}"}),
+    "gradients' norm": Story(joined={"differential_privacy": NOISE | {"clip_norm": 9}}),
+    "noise": Story(joined={"differential_privacy": NOISE | {"noise_multiplier": 9}}),
+    "a sum instead": SUM,
+}
+OTHER_SUMS = {
+    "question": Story(question="other"),
+    "table of a sum": replace(SUM, joined={"table": "{}", "stable_split": True}),
+    "analyses": replace(SUM, joined={"analyses": "[]"}),
+}
+
+
+@pytest.mark.parametrize("story", [Story(), SUM])
+async def test_all_answer_if_they_were_told_the_same(story):
+    controller = await Controller([story] * 4, policy=STRICT).collect()
+    assert controller.answering(range(4)) == {0, 1, 2, 3}
+    assert controller.warnings == set()
+
+
+@pytest.mark.parametrize("name", OTHER_TRAININGS | OTHER_SUMS)
+async def test_nobody_answers_if_one_contributor_was_told_something_else(name):
+    usual, other = (SUM, OTHER_SUMS[name]) if name in OTHER_SUMS else (Story(), OTHER_TRAININGS[name])
+    controller = await Controller([usual, usual, other, usual]).collect()
+    assert len(controller.attestations) == 4
+    assert controller.answering(range(4)) == set()
+
+
+async def test_a_controller_cannot_turn_the_check_off_by_posing_as_an_earlier_one():
+    earlier = Story(joined={"capabilities": [pb.CAPABILITY_IDENTITY_KEYS]})
+    controller = await Controller([earlier] * 3 + [replace(earlier, frozen=b"other")]).collect()
+    assert controller.answering(range(4)) == set()
+    assert controller.warnings == {"AttestationsNotPassed"}
+
+
+def test_a_controller_cannot_pass_a_site_off_as_an_earlier_one():
+    controller = Controller([Story()] * 4)
+    key = controller.members[3].encryption_key
+    controller.members[3] = pb.MaskingKeys.FromString(controller.members[3].SerializeToString())
+    controller.members[3].encryption_key = key[:-1] + bytes([key[-1] & 0x7F])
+    assert controller.share() == {}
+    assert "position 3 are not signed" in controller.refusals[0]
+
+
+async def test_a_site_cannot_be_made_to_sign_a_training_for_the_values_of_a_sum():
+    controller = await Controller([SUM, SUM, SUM, Story()]).collect()
+    for site in controller.sites[:3]:
+        trained_from = await site.masker.describe_training(pb.Task(), BASE, LAYOUT)
+        with pytest.raises(SecureAggregationError, match="masks one update"):
+            await site.masker.protect(replace(site.result, trained_from=trained_from), site.encoder)
+    assert controller.answering(range(4)) == set()
+
+
+async def test_the_others_open_their_own_sum_without_the_site_that_was_told_something_else():
+    controller = await Controller([SUM] * 3 + [OTHER_SUMS["question"]]).collect()
+    confirmed = controller.confirmations(lambda _: range(3))
+    assert controller.total(range(3), confirmed) == 111
+    assert controller.answering(range(4)) == set()
+
+
+async def test_the_attestation_stands_in_for_a_contributor_that_is_lost():
+    controller = await Controller([SUM] * 4).collect()
+    controller.sites[3].masker.begin("a task after a restart")
+    confirmed = controller.confirmations(lambda _: range(4))
+    assert controller.answers(range(4), confirmed) == {}
+    assert controller.total(range(4), controller.attestations | confirmed) == 1111
+
+
+async def test_an_attestation_of_another_session_does_not_count():
+    keys = identities(4)
+    before = await Controller([SUM] * 4, keys).collect()
+    controller = await Controller([SUM] * 3 + [OTHER_SUMS["question"]], keys).collect()
+    controller.attestations[3] = before.attestations[3]
+    assert controller.answering(range(4)) == set()
+
+
+@pytest.mark.parametrize(
+    ("told_all", "expected"),
+    [({0}, []), ({0, 1}, []), ({0, 1, 4}, []), ({0, 1, 2, 4}, [(0, 1, 2, 3, 4)]), ({4}, [(0, 1, 2, 3)])],
+)
+async def test_at_most_one_set_of_contributors_is_answered_for(told_all, expected):
+    controller = await Controller([SUM] * 5).collect()
+    told = [tuple(range(5 if at in told_all else 4)) for at in range(5)]
+    confirmed = controller.confirmations(told.__getitem__)
+    sets = [each for size in range(1, 6) for each in combinations(range(5), size)]
+    fitting = {each: {at: confirmed[at] for at in confirmed if told[at] == each} for each in sets}
+    opened = [each for each in sets if controller.answers(each, controller.attestations | fitting[each])]
+    assert opened == expected
+
+
+@pytest.mark.parametrize("roster", [{"session": "other"}, {"min_contributors": 4}])
+async def test_a_site_with_another_roster_is_in_no_sum(roster):
+    controller = await Controller([SUM] * 3 + [replace(SUM, roster=roster)]).collect()
+    assert controller.answering(range(4)) == set()
+
+
+def test_nobody_shares_secrets_with_a_stranger_or_for_a_sum_of_two_thirds():
+    controller = Controller([SUM] * 4, [*identities(4)[:3], identities(4)[0]])
+    assert controller.share() == {}
+    assert "is not known here" in controller.refusals[0]
+    controller = Controller([replace(SUM, roster={"min_contributors": 4})] * 6)
+    assert controller.share() == {}
+    assert "must be at least 5" in controller.refusals[0]
+
+
+def test_a_site_with_an_identity_key_sends_nothing_without_masks():
+    with pytest.raises(FatalError, match="does not mask updates"):
+        Safeguards(identities(3)[0]).accept(Story(joined={"secure_aggregation": None}).terms, LOG)
+
+
+async def test_earlier_sites_take_part_with_a_warning_and_need_no_attestation():
+    controller = await Controller([SUM] * 4, with_earlier(4, 2, 3)).collect()
+    controller.sites[3].masker.begin("a task after a restart")
+    assert controller.total(range(4), controller.confirmations(lambda _: range(4))) == 1111
+    assert controller.warnings == {"PeersNotAttesting"}
+
+
+async def test_an_earlier_site_does_not_turn_the_check_off_for_the_others():
+    controller = await Controller([SUM] * 3 + [OTHER_SUMS["question"]], with_earlier(4, 0)).collect()
+    assert controller.answering(range(4)) == {0}
+
+
+def test_a_policy_refuses_earlier_sites_and_controllers():
+    controller = Controller([SUM] * 4, with_earlier(4, 3), STRICT)
+    assert controller.share() == {}
+    assert "1 of 4 learners does not attest" in controller.refusals[0]
+    assert controller.ask(lambda _: {"shares": {}}) == {}
+    rules = Rules(PolicySpec(secure_aggregation=STRICT))
+    rules.check_terms(Story().terms)
+    with pytest.raises(PolicyError, match="requireAttestations"):
+        rules.check_terms(Story(joined={"capabilities": [pb.CAPABILITY_IDENTITY_KEYS]}).terms)
+    with pytest.raises(FatalError, match="has no identity key"):
+        Safeguards().protection(Story().terms, 1, LOG, Mock(), STRICT)
