@@ -24,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image simulation benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters tracking frameworks ray processes slow oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters tracking frameworks ray processes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,7 +71,7 @@ kernels: $(READY) ## Compile the aggregation kernels, which the first test would
 test: $(READY) lint apiserver ## Lint, types, unit, chart and operator tests, and a few real runs (ten minutes)
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(QUICK)
 
-test-full: test lint-macos processes browser tracking frameworks ray e2e slow oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+test-full: test lint-macos processes browser tracking frameworks ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 processes: $(READY) ## The integration and fault tests that `make test` leaves out
 	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow" $(addprefix --ignore ,$(QUICK)) tests/integration tests/faults tests/tracking

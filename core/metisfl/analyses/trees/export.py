@@ -29,7 +29,8 @@ def xgboost_model(
                 "reg_loss_param": {"scale_pos_weight": "1"},
             },
             "learner_model_param": {
-                "base_score": f"{base:.9E}",
+                # Nine digits identify a float32. With more, XGBoost before 3.1 silently uses 0.5 instead.
+                "base_score": f"{np.float32(base):.8E}",
                 "boost_from_average": "1",
                 "num_class": "0",
                 "num_feature": str(len(names)),
