@@ -11,8 +11,9 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
 from metisfl.text import listed
-from metisfl_learner.tables.cells import Cells, as_text
+from metisfl_learner.tables.cells import Cells
 from metisfl_learner.tables.errors import CellError, TableError, shown
+from metisfl_learner.tables.labels import contradict_codes, distinct_codes, labels_of
 from metisfl_learner.tables.numbers import MISSING, Notation
 from metisfl_learner.tables.options import ARROW, PREFIX, ColumnOptions
 
@@ -25,26 +26,27 @@ def to_indices(cells: Cells, values: Sequence[str], notation: Notation, *, stric
     """Indices into `values`, and -1 for missing values. Raises TableError for a wrong mapping. Other values are
     UNKNOWN, or raise CellError if it is `strict`."""
     index_of = _matcher(values, notation)
-    distinct, positions = cells.encoded
-    texts = distinct.to_pylist()
-    if cells.numbers is not None:
-        stored = ~np.isnan(cells.numbers)
-        numbers, inverse = np.unique(cells.numbers[stored], return_inverse=True)
-        positions = positions.copy()
-        positions[stored] = inverse + len(texts)
-        codes = list(map(as_text, numbers))
-        labels = [
-            code if code in notation.own.missing else cells.labels.get(float(number), code)
-            for number, code in zip(numbers, codes, strict=True)
-        ]
-        # One choice for the whole column, because a label can look like another value's code.
-        texts += min(labels, codes, key=lambda each: [index_of(text) for text in each].count(UNKNOWN))
+    texts, positions = distinct_codes(cells)
     indices: NDArray[np.int32] = np.array([index_of(text) for text in texts], np.int32)[positions]
     if strict and (unknown := indices == UNKNOWN).any():
         at = int(unknown.argmax())
         found = [text.strip() for text in texts if index_of(text) != ABSENT]
         raise CellError(at, _why_unknown(texts[positions[at]].strip(), values, found, notation.own), int(unknown.sum()))
     return indices
+
+
+def declares_labels(cells: Cells, values: Sequence[str], notation: Notation) -> bool:
+    """Whether `values` stand for the column's labels instead of its codes. That is one choice for the whole column,
+    because a label can look like another value's code."""
+    index_of, own, labels = _matcher(values, notation), notation.own, labels_of(cells, notation.own)
+    if any(0 <= index_of(label) != index_of(code) >= 0 for code, label in labels.items()):
+        return True
+    # The site has said what the codes that it maps mean.
+    if contradict_codes({code: label for code, label in labels.items() if code not in own.values}):
+        return True
+    codes = [code for code in distinct_codes(cells)[0] if code in labels and code not in own.missing]
+    unknown_labels = sum(index_of(labels[code]) == UNKNOWN for code in codes)
+    return unknown_labels <= sum(index_of(code) == UNKNOWN for code in codes)
 
 
 def _why_unknown(text: str, values: Sequence[str], found: Sequence[str], own: ColumnOptions) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
@@ -17,6 +18,7 @@ from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.options import FileOptions
 
 BOOLEANS = {0.0: "False", 1.0: "True"}
+IMPOSSIBLE_DATE = "has a date or a time that does not exist, such as a code for an unknown one; correct it"
 
 _NUMBERS = (int, float, np.integer, np.floating, Decimal)
 _BOOLEANS = (bool, np.bool_)
@@ -47,8 +49,8 @@ class Cells:
     numbers: NDArray[Any] | None = None
     """NaN in cells without a number. They are float32 if they were stored so, and otherwise float64."""
 
-    labels: Mapping[float, str] = field(default_factory=dict)
-    """What stored numbers stand for: booleans, and the value labels of Stata and SPSS."""
+    labels: Mapping[Any, str] = field(default_factory=dict)
+    """What stored numbers or texts stand for: booleans, and the value labels of Stata and SPSS."""
 
     @classmethod
     def of(cls, values: Sequence[Any]) -> Self:
@@ -99,6 +101,9 @@ class Sheet:
     usual_decimal: str | None = None
     """The decimal mark to assume if no number shows it."""
 
+    unreadable: Mapping[str, str] = field(default_factory=dict)
+    """By heading, why a column holds its stored numbers instead of its values. It is refused if it is declared."""
+
     def row(self, index: int) -> list[str]:
         return [cells.text(index) for cells in self.columns]
 
@@ -110,6 +115,14 @@ class Sheet:
                 return self
         kept = np.delete(np.arange(len(self.rows)), empty)
         return replace(self, columns=[cells.take(kept) for cells in self.columns], rows=self.rows[kept])
+
+
+def decoded(text: bytes, encoding: str = "utf-8") -> str:
+    """One cell's text, in `encoding`, or else in Windows-1252, or else in Latin-1, which never fails."""
+    for each in (encoding, "cp1252"):
+        with suppress(UnicodeError, LookupError):
+            return text.decode(each)
+    return text.decode("latin-1")
 
 
 def as_text(number: Any) -> str:

@@ -16,7 +16,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.csv
 
-from metisfl_learner.tables.cells import Cells, Request, Sheet
+from metisfl_learner.tables.cells import Cells, Request, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings
 from metisfl_learner.tables.options import PREFIX
@@ -34,6 +34,8 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
     (codecs.BOM_UTF8, "utf-8-sig"),
 )
+_WINDOWS_1252 = {byte: decoded(bytes([byte])) for byte in range(0x80, 0xA0)}
+"""Where it differs from Latin-1. Its five undefined bytes are kept, as they may be in a column that is not declared."""
 
 
 def read_delimited(content: bytes, request: Request) -> Sheet:
@@ -87,11 +89,11 @@ def _as_utf8(content: bytes, encoding: str | None, note: Callable[[str], None]) 
             content.decode()
             return content
         note(f"it is not UTF-8, and is read as Windows-1252; parameter {PREFIX}encoding names another encoding")
+        return content.decode("latin-1").translate(_WINDOWS_1252).encode()
     try:
-        return content.decode(encoding or "cp1252").removeprefix("\ufeff").encode()
+        return content.decode(encoding).removeprefix("\ufeff").encode()
     except UnicodeError as error:
-        message = f"it is not text in {encoding or 'UTF-8 or Windows-1252'} ({error}); set parameter {PREFIX}encoding"
-        raise TableError(message) from None
+        raise TableError(f"it is not text in {encoding} ({error}); set parameter {PREFIX}encoding") from None
 
 
 def _records(content: bytes, separator: str, *, strict: bool) -> Any:

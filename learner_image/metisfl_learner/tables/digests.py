@@ -57,7 +57,7 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
         # R and pandas write the numbers of rows without a heading. They change when rows are removed.
         if not _ROW_NUMBERS.fullmatch(heading):
             # As float32, because formats differ in the digits that they keep.
-            is_parsed = index in numbers and cells.labels != BOOLEANS
+            is_parsed = index in numbers and not cells.labels  # Labels may have been read in place of the codes.
             column = _of_converted(cells, numbers[index]) if is_parsed else _of_cells(cells, np.float32)
             column *= _of_words(pa.array([heading]))[0] | np.uint64(1)
             digests += column

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from metisfl_learner.tables.categories import finder, without_midnight
 from metisfl_learner.tables.cells import Cells, Request, as_text
 from metisfl_learner.tables.errors import CellError, TableError, shown
 from metisfl_learner.tables.headings import positions_of
+from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import DATE, MISSING, Notation, legible_numbers, to_numbers
 from metisfl_learner.tables.options import ColumnOptions, FileOptions
 from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words
@@ -95,6 +96,11 @@ class _Column:
 
     def __post_init__(self) -> None:
         self.name = self.notation.own.name
+        if self.notation.own.labels == "ignore":
+            self.cells = replace(self.cells, labels={})
+        elif contradict_codes(labels_of(self.cells, self.notation.own)):
+            self.cells = by_labels(self.cells, replace(self.notation.own, labels="use"), self.notation.missing)
+            self._note("is drafted from its value labels, which look like other numbers than its codes")
         self.error: CellError | None = None
         try:
             self.numbers = to_numbers(self.cells, ColumnSpec(name="any"), self.notation)
@@ -130,7 +136,8 @@ class _Column:
     def counts(self) -> Counter[str]:
         """The number of rows with each value, in the order in which the values first occur."""
         counted = pc.value_counts(self.cells.texts)
-        found = list(zip(counted.field("values").to_pylist(), counted.field("counts").to_pylist(), strict=True))
+        written = (self.cells.labels.get(text) or text for text in counted.field("values").to_pylist())
+        found = list(zip(written, counted.field("counts").to_pylist(), strict=True))
         if (stored := self.cells.numbers) is not None:
             numbers, repeats = np.unique(stored[~np.isnan(stored)], return_counts=True)
             texts = (self.cells.labels.get(float(number)) or as_text(number) for number in numbers)

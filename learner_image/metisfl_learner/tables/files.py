@@ -10,7 +10,7 @@ from typing import Any
 
 import pandas as pd
 
-from metisfl_learner.tables import frames
+from metisfl_learner.tables import frames, packages
 from metisfl_learner.tables.cells import Request, Sheet
 from metisfl_learner.tables.delimited import read_delimited
 from metisfl_learner.tables.errors import TableError, decoding, shown
@@ -20,6 +20,7 @@ from metisfl_learner.tables.workbooks import read_workbook
 _GZIP, _ZIP, _OLD_EXCEL = b"\x1f\x8b", b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
 _MAX_PACKINGS = 2
 _STEP_BYTES = 32 << 20
+_HEAD_BYTES = 4096
 _WORKBOOK_FACTOR = 4
 """A byte of a workbook's XML counts this many times towards the limit, because its cells become Python objects."""
 
@@ -51,8 +52,8 @@ def _read(content: bytes, request: Request, packings: int) -> Sheet:
         return read_workbook(content, request) if member is None else _read(member, request, packings + 1)
     if frames.is_parquet(content):
         return frames.read_parquet(content, request)
-    if (package := frames.package_of(content)) is not None:
-        return frames.read_package(content, package, request)
+    if (package := packages.package_of(content)) is not None:
+        return packages.read_package(content, package, request)
     return read_delimited(content, request)
 
 
@@ -73,6 +74,8 @@ def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
         if "mimetype" in names or "xl/workbook.bin" in names:
             raise TableError("it is a spreadsheet in a format such as .ods or .xlsb; save it as .xlsx or CSV")
         if "[Content_Types].xml" in names:
+            if "xl/workbook.xml" in names and _is_strict(archive):
+                raise TableError("it is a Strict Open XML Spreadsheet; save it as an Excel Workbook (.xlsx) or CSV")
             parts = (each for each in archive.infolist() if not each.filename.startswith("xl/media/"))
             options.check_size(_WORKBOOK_FACTOR * sum(each.file_size for each in parts))
             return None
@@ -87,3 +90,9 @@ def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
         options.check_size(files[0].file_size)
         with archive.open(files[0]) as file:
             return file.read(files[0].file_size + 1)  # With a size, no more is unpacked than the archive declares.
+
+
+def _is_strict(workbook: zipfile.ZipFile) -> bool:
+    """openpyxl finds no sheets in this variant of the format."""
+    with workbook.open("xl/workbook.xml") as file:
+        return b"//purl.oclc.org/ooxml/spreadsheetml/main" in file.read(_HEAD_BYTES)

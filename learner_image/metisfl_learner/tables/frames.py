@@ -1,47 +1,27 @@
-"""Reads tables whose columns have types: DataFrames, Parquet, and the files of Stata, SPSS and SAS."""
+"""Reads tables whose columns have types: DataFrames and Parquet."""
 
 from __future__ import annotations
 
-import io
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import unquote
 
 import numpy as np
 import pandas as pd
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from metisfl.host.extras import lacking
-from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
+from metisfl_learner.tables.cells import BOOLEANS, IMPOSSIBLE_DATE, Cells, Request, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, decoding, shown
 
 _PARQUET = b"PAR1"
-_CELL_BYTES = 8
+CELL_BYTES = 8
 _SAMPLE_ROWS = 100
 _NO_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d{0,14})(\.\d+)?")
-
-
-class Package(NamedTuple):
-    """The file format of a statistics package."""
-
-    name: str
-    beginning: bytes
-    """A regular expression."""
-
-    reader: str
-    """A function of pyreadstat."""
-
-
-_PACKAGES = (
-    Package("Stata", rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01", "read_dta"),
-    Package("SPSS", rb"\$FL[23]@", "read_sav"),
-    Package("SAS", rb"\x00{12}\xc2\xea\x81\x60", "read_sas7bdat"),
-    Package("SAS transport", rb"HEADER RECORD\*{7}LIB", "read_xport"),
-)
 
 
 def read_frame(frame: Any, request: Request) -> Sheet:
@@ -74,8 +54,8 @@ def is_parquet(content: bytes) -> bool:
 def read_parquet(content: bytes, request: Request) -> Sheet:
     """Raises TableError."""
     with decoding("a Parquet file"):
-        frame = _joined([(pa.BufferReader(content), {})], request)
-    return read_frame(frame, request)
+        frame, unreadable = _joined([(pa.BufferReader(content), {})], request)
+    return replace(read_frame(frame, request), unreadable=unreadable)
 
 
 def read_parts(folder: Path, request: Request) -> Sheet:
@@ -94,12 +74,13 @@ def read_parts(folder: Path, request: Request) -> Sheet:
     if not parts:
         raise TableError("it is a folder without Parquet files; name the table's file")
     with decoding("a folder of Parquet files"):
-        frame = _joined(parts, request)
-    return read_frame(frame, request)
+        frame, unreadable = _joined(parts, request)
+    return replace(read_frame(frame, request), unreadable=unreadable)
 
 
-def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> Any:
-    """One DataFrame of Parquet files, each with the values that its path gives to further columns."""
+def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) -> tuple[Any, dict[str, str]]:
+    """One DataFrame of Parquet files, each with the values that its path gives to further columns, and
+    `Sheet.unreadable`."""
     import pyarrow.parquet as pq
 
     size, names = 0.0, None
@@ -112,19 +93,21 @@ def _joined(parts: Sequence[tuple[Any, Mapping[str, str]]], request: Request) ->
             raise TableError(f"only some of its parts have the column {shown(min(differing))}; export them again")
     request.check(list(dict.fromkeys([*_headings(file.schema_arrow), *partition])))
     tables = [_with_floats(pq.ParquetFile(source).read()) for source, _ in parts]
-    frame = (tables[0] if len(tables) == 1 else pa.concat_tables(tables, promote_options="permissive")).to_pandas()
+    whole = tables[0] if len(tables) == 1 else pa.concat_tables(tables, promote_options="permissive")
+    whole, unreadable = _legible(whole)
+    frame = whole.to_pandas()
     for name in parts[0][1]:
         if name not in frame.columns:
             values = np.array([_partition_value(partition[name]) for _, partition in parts], object)
             frame[name] = np.repeat(values, list(map(len, tables)))
-    return frame
+    return frame, unreadable
 
 
 def _unpacked_size(file: Any, request: Request) -> float:
     """A repeated text is stored once, so the stored sizes are compared with those of the first rows."""
     stored = file.metadata
     groups = map(stored.row_group, range(stored.num_row_groups))
-    size = max(stored.num_rows * stored.num_columns * _CELL_BYTES, sum(each.total_byte_size for each in groups))
+    size = max(stored.num_rows * stored.num_columns * CELL_BYTES, sum(each.total_byte_size for each in groups))
     request.options.check_size(size)
     first = next(file.iter_batches(_SAMPLE_ROWS), None) if stored.num_rows else None
     if first is None:
@@ -152,23 +135,22 @@ def _with_floats(table: Any) -> Any:
     return table
 
 
-def package_of(content: bytes) -> Package | None:
-    return next((each for each in _PACKAGES if re.match(each.beginning, content)), None)
-
-
-def read_package(content: bytes, package: Package, request: Request) -> Sheet:
-    """Values that the file defines as missing are missing. Raises TableError."""
-    if problem := lacking("tables", "pyreadstat"):
-        raise TableError(f"it is a {package.name} file, and reading it {problem}")
-    import pyreadstat
-
-    read = getattr(pyreadstat, package.reader)
-    with decoding(f"a {package.name} file"):
-        _, stored = read(io.BytesIO(content), metadataonly=True, encoding=request.options.encoding)
-        request.options.check_size((stored.number_rows or 0) * stored.number_columns * _CELL_BYTES)
-        request.check(stored.column_names)
-        frame, stored = read(io.BytesIO(content), encoding=request.options.encoding)
-    short = [name for name, kind in stored.readstat_variable_types.items() if kind == "float"]
-    sheet = read_frame(frame.astype({name: np.float32 for name in short if frame[name].dtype.kind == "f"}), request)
-    labels = (stored.variable_value_labels.get(name, {}) for name in sheet.headings)
-    return replace(sheet, columns=[replace(c, labels=each) for c, each in zip(sheet.columns, labels, strict=True)])
+def _legible(table: Any) -> tuple[Any, dict[str, str]]:
+    """The table without what pandas or Arrow would fail on, and `Sheet.unreadable`."""
+    unreadable = {}
+    for index, (name, column) in enumerate(zip(table.column_names, table.columns, strict=True)):
+        try:
+            column.validate(full=True)
+            if pa.types.is_temporal(column.type):
+                list(map(str, pc.min_max(column).as_py().values()))
+        except pa.ArrowNotImplementedError:
+            continue
+        except (ValueError, OverflowError):
+            if pa.types.is_temporal(column.type):
+                unreadable[name] = IMPOSSIBLE_DATE
+                column = column.cast(pa.int32() if column.type.bit_width == 32 else pa.int64())
+            else:
+                stored = column.cast(pa.large_binary()).to_pylist()
+                column = pa.array([None if each is None else decoded(each) for each in stored], pa.large_string())
+            table = table.set_column(index, name, column)
+    return table, unreadable

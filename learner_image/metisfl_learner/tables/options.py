@@ -16,7 +16,7 @@ PREFIX = "table."
 ARROW = "->"
 """Between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
-_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal")
+_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels")
 _MAX_KEY = 45
 """Parameters of a Federation have names of at most 63 characters."""
 
@@ -36,8 +36,12 @@ class ColumnOptions:
     """The declared value for each of the site's spellings."""
 
     decimal: str | None = None
+    labels: str | None = None
+    """"use" reads the value labels of Stata and SPSS, and "ignore" the codes."""
 
     def __post_init__(self) -> None:
+        if self.labels not in (None, "use", "ignore"):
+            raise TableError(f"{PREFIX}labels.{self.name} is '{self.labels}'; it must be use or ignore")
         _check_decimal(self.decimal, f"{PREFIX}decimal.{self.name}")
         object.__setattr__(self, "missing", _items(self.missing))
         given: Any = self.values

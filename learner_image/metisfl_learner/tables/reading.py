@@ -16,11 +16,12 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl_learner.pending_warnings import Warn
-from metisfl_learner.tables.categories import to_indices
-from metisfl_learner.tables.cells import Cells, Request, Sheet
+from metisfl_learner.tables.categories import declares_labels, to_indices
+from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
 from metisfl_learner.tables.errors import CellError, TableError
 from metisfl_learner.tables.files import open_sheet
 from metisfl_learner.tables.headings import positions_of
+from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import Notation, decimal_mark, legible_numbers, to_numbers
 from metisfl_learner.tables.options import PREFIX, ColumnOptions, FileOptions, column_key
 from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words, without_notes
@@ -162,6 +163,8 @@ def _declared_columns(
     notations = dict(zip(declared, notations_of(sheet, named, list(map(numeric.get, declared)), options), strict=True))
     converted = {}
     for at, column in declared.items():
+        if problem := sheet.unreadable.get(sheet.headings[at]):
+            raise TableError(f"column '{column.name}' {problem}", column.name)
         try:
             converted[column.name] = _converted(sheet.columns[at], column, notations[at], column.name not in lenient)
         except CellError as error:
@@ -188,6 +191,32 @@ def _declared_columns(
 
 
 def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
+    own = notation.own
+    if not _is_read_by_labels(cells, column, notation):
+        return _parsed(cells, column, notation, strict)
+    # A declared value of a category wins over the markers for all columns.
+    missing = notation.missing if column.is_number else own.missing
+    try:
+        # The codes of the other columns do not show which decimal mark the labels have.
+        labelled = by_labels(cells, own, missing)
+        decimal = notation.decimal or decimal_mark([labelled])
+        return _parsed(labelled, column, replace(notation, decimal=decimal), strict)
+    except CellError as error:
+        if cells.labels == BOOLEANS:
+            raise
+        advice = f"To read the codes instead of the value labels, set {own.parameter('labels', 'ignore')}"
+        raise CellError(error.index, f"{error}. {advice}", error.count) from None
+
+
+def _is_read_by_labels(cells: Cells, column: ColumnSpec, notation: Notation) -> bool:
+    if not (labels := labels_of(cells, notation.own)):
+        return False
+    if notation.own.labels == "use":
+        return True
+    return contradict_codes(labels) if column.values is None else declares_labels(cells, column.values, notation)
+
+
+def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
     if column.values is not None:
         return to_indices(cells, column.values, notation, strict=strict)
     if notation.own.values:
@@ -201,6 +230,6 @@ def _loses_values(cells: Cells, column: ColumnSpec, notation: Notation, numbers:
         with suppress(ValueError, CellError):  # The marker is a word, or is beyond the bounds.
             if float(marker) == 0 or np.fmin.reduce(numbers) <= float(marker) <= np.fmax.reduce(numbers):
                 without = replace(notation, shared=[each for each in notation.shared if each != marker])
-                if np.isnan(to_numbers(cells, column, without)).sum() < np.isnan(numbers).sum():
+                if np.isnan(_converted(cells, column, without, True)).sum() < np.isnan(numbers).sum():
                     return True
     return False

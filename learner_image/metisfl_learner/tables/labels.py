@@ -1,0 +1,80 @@
+"""Decides whether a column of Stata or SPSS is read by its value labels or by its codes.
+
+Stata's `encode` and R's factors store the grades 0, 1 and 2 as the codes 1, 2 and 3. Both readings can fit a
+declaration, so the codes are only read if no label contradicts them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from metisfl_learner.tables.cells import Cells, as_text
+from metisfl_learner.tables.errors import CellError, shown
+from metisfl_learner.tables.options import ColumnOptions
+
+_NUMBER = re.compile(r"[-+]?(?:\d+(?:[.,]\d+)*|[.,]\d+)(?:[eE][-+]?\d+)?")
+
+
+def labels_of(cells: Cells, own: ColumnOptions) -> dict[str, str]:
+    """The labels that may be read, by their codes as text."""
+    if own.labels == "ignore":
+        return {}
+    stored = float if cells.numbers is None else cells.numbers.dtype.type
+    return {code if isinstance(code, str) else as_text(stored(code)): label for code, label in cells.labels.items()}
+
+
+def contradict_codes(labels: Mapping[str, str]) -> bool:
+    """Whether a label is another number than its code, or all labels with a number count from another start, as
+    'ECOG 0' and 'ECOG 1' do for the codes 1 and 2."""
+    offsets = []
+    for code, label in labels.items():
+        found = _NUMBER.findall(label := label.strip())
+        if len(found) == 1 and _NUMBER.fullmatch(code):
+            offsets.append(_number(found[0]) - _number(code))
+            if found[0] == label and offsets[-1] != 0:
+                return True
+    return len(offsets) > 1 and len(set(offsets)) == 1 and offsets[0] != 0
+
+
+def by_labels(cells: Cells, own: ColumnOptions, missing: Iterable[str]) -> Cells:
+    """The column as text, as the package shows it. Raises CellError if labels and codes could be confused."""
+    labels = labels_of(cells, own)
+    codes, positions = distinct_codes(cells)
+    # A marker of missing values names a code, unless it is also a label.
+    markers = set(missing).difference(map(str.strip, labels.values()))
+    is_bare = np.array([bool(code.strip()) and code not in labels and code not in markers for code in codes])[positions]
+    if is_bare.any() and own.labels is None and contradict_codes(labels):
+        at = int(is_bare.argmax())
+        problem = (
+            f"{shown(codes[positions[at]])} has no value label, and the labels of other codes look like other numbers. "
+            f"To read the labels, set {own.parameter('labels', 'use')}"
+        )
+        raise CellError(at, problem, int(is_bare.sum()))
+    texts = pa.array([code if code in markers else labels.get(code, code) for code in codes], pa.string())
+    return Cells(texts.take(positions))
+
+
+def distinct_codes(cells: Cells) -> tuple[list[str], NDArray[np.int32]]:
+    """The distinct cells as text, and the position of each cell among them."""
+    distinct, positions = cells.encoded
+    texts = distinct.to_pylist()
+    if cells.numbers is not None:
+        stored = ~np.isnan(cells.numbers)
+        numbers, inverse = np.unique(cells.numbers[stored], return_inverse=True)
+        positions = positions.copy()
+        positions[stored] = inverse + len(texts)
+        texts += map(as_text, numbers)
+    return texts, positions
+
+
+def _number(text: str) -> float:
+    """NaN for a number with several marks, which is no code."""
+    try:
+        return float(text.replace(",", "."))
+    except ValueError:
+        return np.nan

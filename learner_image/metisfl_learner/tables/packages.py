@@ -1,0 +1,141 @@
+"""Reads the files of Stata, SPSS and SAS, with pyreadstat."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from metisfl.host.extras import lacking
+from metisfl_learner.tables import sas_transport
+from metisfl_learner.tables.cells import IMPOSSIBLE_DATE, Request, Sheet, decoded
+from metisfl_learner.tables.errors import TableError, decoding
+from metisfl_learner.tables.frames import CELL_BYTES, read_frame
+from metisfl_learner.tables.options import PREFIX
+
+_BYTES = "ISO-8859-1"
+"""This encoding gives each byte the character of the same number."""
+
+_Read = Callable[..., tuple[Any, Any]]
+
+
+class Package(NamedTuple):
+    """The file format of a statistics package."""
+
+    name: str
+    beginning: bytes
+    """A regular expression."""
+
+    reader: str
+    """A function of pyreadstat."""
+
+
+_PACKAGES = (
+    Package("Stata", rb"<stata_dta>|[\x68-\x73][\x01\x02]\x01", "read_dta"),
+    Package("SPSS", rb"\$FL[23]@", "read_sav"),
+    Package("SAS", rb"\x00{12}\xc2\xea\x81\x60", "read_sas7bdat"),
+    Package("SAS transport", rb"HEADER RECORD\*{7}LIB", "read_xport"),
+)
+
+
+def package_of(content: bytes) -> Package | None:
+    """Raises TableError for the packages' formats that are not read."""
+    if content.startswith(b"**COMPRESSED** **COMPRESSED**"):
+        raise TableError("it is a SAS file of PROC CPORT; save it as .sas7bdat, or as .xpt with the XPORT engine")
+    if b"ASCII SPSS PORT FILE" in content[:200]:
+        raise TableError("it is an SPSS portable file (.por); save it as .sav")
+    return next((each for each in _PACKAGES if re.match(each.beginning, content)), None)
+
+
+def read_package(content: bytes, package: Package, request: Request) -> Sheet:
+    """Values that the file defines as missing are missing. Raises TableError."""
+    if problem := lacking("tables", "pyreadstat"):
+        raise TableError(f"it is a {package.name} file, and reading it {problem}")
+    import pyreadstat
+
+    def read(**options: Any) -> tuple[Any, Any]:
+        found: tuple[Any, Any] = getattr(pyreadstat, package.reader)(io.BytesIO(content), **options)
+        return found
+
+    with decoding(f"a {package.name} file, so it may be cut off or damaged"):
+        is_transport = package.reader == "read_xport"
+        if is_transport:
+            sas_transport.check_members(content)
+        _, stored = read(metadataonly=True, encoding=_BYTES)
+        request.options.check_size((stored.number_rows or 0) * stored.number_columns * CELL_BYTES)
+        if is_transport:
+            sas_transport.check_end(content, sum(stored.variable_storage_width.values()))
+        if all(map(str.isascii, stored.column_names)):
+            request.check(stored.column_names)
+        try:
+            sheet = _sheet(*read(encoding=request.options.encoding), request, str)
+        except TableError:
+            raise
+        except Exception:  # noqa: BLE001 - one text or date fails the whole file, with errors of many types
+            sheet = _read_leniently(read, request)
+    if len(sheet.rows) < (stored.number_rows or 0):
+        raise TableError(f"it is cut off after {len(sheet.rows)} of {stored.number_rows} rows; copy it again")
+    return sheet
+
+
+def _sheet(frame: Any, stored: Any, request: Request, text_of: Callable[[str], str]) -> Sheet:
+    """`text_of`: converts the headings and the labels."""
+    short = [name for name, kind in stored.readstat_variable_types.items() if kind == "float"]
+    frame = frame.astype({name: np.float32 for name in short if frame[name].dtype.kind == "f"})
+    sheet = read_frame(frame.rename(columns=text_of), request)
+    columns = []
+    for name, cells in zip(frame.columns, sheet.columns, strict=True):
+        is_text, labels = stored.readstat_variable_types[name] == "string", stored.variable_value_labels.get(name, {})
+        # The labels of Stata's missing values, such as .a, have letters as their codes.
+        fitting = ((code, label) for code, label in labels.items() if isinstance(code, str) == is_text)
+        columns.append(replace(cells, labels={text_of(c) if is_text else c: text_of(label) for c, label in fitting}))
+    return replace(sheet, columns=columns)
+
+
+def _read_leniently(read: _Read, request: Request) -> Sheet:
+    """Decodes each text on its own, and leaves columns with impossible dates as numbers. It keeps every column,
+    because a row of totals can have its label in any."""
+    frame, stored = read(encoding=_BYTES, disable_datetime_conversion=True)
+    encoding = request.options.encoding or _own_encoding(read)
+    others: list[str] = []
+
+    def text_of(text: str) -> str:
+        found = decoded(stored_bytes := text.encode(_BYTES), encoding)
+        if not others and found.encode(encoding, "replace") != stored_bytes and not text.isascii():
+            others.append(found)
+        return found
+
+    texts = [name for name, kind in stored.readstat_variable_types.items() if kind == "string"]
+    for name in texts:
+        frame[name] = frame[name].map(text_of, na_action="ignore")
+    numbers = [name for name in frame.columns if name not in texts]
+    converted = _with_dates(read, numbers)
+    for name, values in converted.items():
+        frame[name] = values
+    sheet = _sheet(frame, stored, request, text_of)
+    if others:
+        request.log(f"texts that are not {encoding} are read as Windows-1252; {PREFIX}encoding names another encoding")
+    return replace(sheet, unreadable={text_of(name): IMPOSSIBLE_DATE for name in numbers if name not in converted})
+
+
+def _own_encoding(read: _Read) -> str:
+    with suppress(Exception):  # A heading or a label is not in it, or Python does not know it.
+        return codecs.lookup(read(metadataonly=True)[1].file_encoding).name
+    return "utf-8"
+
+
+def _with_dates(read: _Read, names: Sequence[str]) -> dict[str, Any]:
+    """Those of the columns whose dates can be converted. Halving finds the others in a few passes."""
+    if not names:
+        return {}
+    try:
+        return dict(read(encoding=_BYTES, usecols=list(names))[0].items())
+    except (OverflowError, ValueError):
+        half = len(names) // 2
+        return _with_dates(read, names[:half]) | _with_dates(read, names[half:]) if half else {}

@@ -1,0 +1,48 @@
+"""Checks the structure of a SAS transport file (SAS technical note TS-140), which pyreadstat does not.
+
+The file consists of records of 80 bytes. Each data set has header records and then its rows, without a count or an end
+mark in version 5. Blanks fill the last record.
+"""
+
+from __future__ import annotations
+
+import re
+
+from metisfl_learner.tables.errors import TableError, shown
+
+_RECORD = 80
+_NAME = 2 * _RECORD + 8
+"""Where the name of a data set is, from the start of its first header."""
+
+_SHOWN_NAMES = 5
+
+
+def check_members(content: bytes) -> None:
+    """Raises TableError if the file has several data sets. pyreadstat would read them as rows of the first."""
+    starts = _headers(content, b"MEMBER  |MEMBV8  ")
+    if len(starts) > 1:
+        width = 32 if content.startswith(b"HEADER RECORD*******LIBV8") else 8
+        names = (content[at + _NAME : at + _NAME + width].decode("latin-1").strip() for at in starts[:_SHOWN_NAMES])
+        raise TableError(
+            f"it is a SAS transport file with {len(starts)} data sets ({', '.join(map(shown, names))}); export the one "
+            "with the table to a file of its own"
+        )
+
+
+def check_end(content: bytes, row_bytes: int) -> None:
+    """Raises TableError if the file is cut off. In version 5, a cut at the end of both a row and a record leaves no
+    trace."""
+    starts = _headers(content, b"OBS     |OBSV8   ")
+    if starts and row_bytes and not len(content) % _RECORD:
+        header = content[starts[0] : starts[0] + _RECORD]
+        rows, rest = divmod(len(content) - starts[0] - _RECORD, row_bytes)
+        count = re.match(rb" *\d+", header[48:63]) if b"OBSV8" in header else None
+        is_padding = rest < _RECORD and not content[len(content) - rest :].strip(b" \0")
+        if is_padding and (count is None or rows >= int(count[0])):
+            return
+    raise TableError("it is a SAS transport file that is cut off, or was changed in a transfer as text; copy it again")
+
+
+def _headers(content: bytes, kinds: bytes) -> list[int]:
+    found = re.finditer(rb"HEADER RECORD\*{7}(?:%s)HEADER RECORD!{7}" % kinds, content)
+    return [each.start() for each in found]
