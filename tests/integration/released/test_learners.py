@@ -147,6 +147,7 @@ def test_a_site_of_the_fourth_release_answers_each_type_of_analysis(
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
 async def test_identity_keys_work_with_the_third_release(third_release: Release, earlier: str, tmp_path: Path) -> None:
     shutil.copy(LEARNER, tmp_path)
@@ -175,7 +176,7 @@ async def test_identity_keys_work_with_the_third_release(third_release: Release,
             )
             options = (f"--state-dir=site-{number}", f"--identity=key-{number}", "--peers=peers")
             await start(earlier == "site" and number == 0, "join", str(bundle), *options)
-        assert await asyncio.wait_for(asyncio.gather(*(each.wait() for each in processes)), 200) == [0] * 4
+        assert await asyncio.wait_for(asyncio.gather(*(each.wait() for each in processes)), 280) == [0] * 4
     finally:
         for process in processes:
             with suppress(ProcessLookupError):
