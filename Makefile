@@ -82,6 +82,13 @@ slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features 
 tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
 	$(PYTEST) -m slow tests/tracking
 
+earlier-xgboost: $(READY) ## Exported trees in XGBoost 2.1 and 3.0 (Linux)
+	for version in 2.1.4 3.0.5; do \
+		folder=$(abspath $(VENV))/xgboost/$$version; \
+		[ -d $$folder ] || $(BIN)/python -m pip install --quiet --no-deps --target $$folder xgboost-cpu==$$version || exit 1; \
+		PYTHONPATH=$$folder $(BIN)/python -m pytest tests/unit/analyses/test_exported_trees.py || exit 1; \
+	done
+
 oldest-kubernetes: $(READY) ## The operator's tests with the API server of Kubernetes 1.20, and the chart with 1.29 and 1.30
 	METISFL_KUBERNETES_VERSION=1.20 hack/cluster api-server $(OLDEST)
 	KUBEBUILDER_ASSETS=$(OLDEST)/kubernetes/bin $(PYTEST) tests/integration/operator
