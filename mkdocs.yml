@@ -76,6 +76,7 @@ nav:
   - Privacy:
       - Choosing a protection: privacy/overview.md
       - What leaves a site: privacy/what-leaves-a-site.md
+      - What results can show: privacy/disclosure.md
       - Secure aggregation with masks: privacy/masks.md
       - Identity keys: privacy/identity-keys.md
       - Encrypted models: privacy/encryption.md

@@ -98,7 +98,8 @@ def policy_fields(model=PolicySpec, prefix=""):
 
 
 def test_each_field_of_the_policy_has_a_promise():
-    assert set(policy_fields()) == set(oracle.PROMISES)
+    # A consent sets no limit that could be reached. tests/integration/tables checks results with and without it.
+    assert set(policy_fields()) - {"showOwnSums"} == set(oracle.PROMISES)
 
 
 def message_fields(descriptor):

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+import numpy as np
+
 from metisfl.api import (
     ActivityDocument,
     CalibrationBin,
@@ -20,6 +22,7 @@ from metisfl.api import (
     LearnerDocument,
     MetricValue,
     ModelDocument,
+    PartialConfusionMatrix,
     RocCurve,
     RoundDocument,
     RoundProgress,
@@ -27,6 +30,7 @@ from metisfl.api import (
 )
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
+from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
@@ -70,6 +74,9 @@ def federation_document(
     latest = published_version or latest
     state, reason, message = _state(conductor)
     compiling = conductor.compiling
+    matrices, partial_matrices = _without_small_cells(
+        _confusion_matrices(committed), spec.table.min_count if spec.table else 1
+    )
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -89,7 +96,8 @@ def federation_document(
         desired_evaluators=conductor.registry.desired_evaluators,
         metrics=_newest(committed.version_metrics, published),
         evaluator_metrics=_newest(committed.evaluator_metrics, published),
-        confusion_matrices=_confusion_matrices(committed),
+        confusion_matrices=matrices,
+        partial_confusion_matrices=partial_matrices,
         roc_curves=_roc_curves(committed),
         calibration_curves=_calibration_curves(committed),
         global_model=GlobalModel(
@@ -365,6 +373,20 @@ def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
         for source, (version, totals) in committed.totals.items()
         if (total := totals.get(CONFUSION_MATRIX))
     ]
+
+
+def _without_small_cells(
+    matrices: list[ConfusionMatrix], min_count: int
+) -> tuple[list[ConfusionMatrix], list[PartialConfusionMatrix]]:
+    """They have separate fields, because clients of earlier releases require a number in each cell."""
+    whole, partial = [], []
+    for matrix in matrices:
+        if matrix.error is None and (hidden := hidden_cells(np.array(matrix.counts), min_count)).any():
+            counts = np.where(hidden, np.array(None), matrix.counts).tolist()
+            partial.append(PartialConfusionMatrix(version=matrix.version, source=matrix.source, counts=counts))
+        else:
+            whole.append(matrix)
+    return whole, partial
 
 
 def _roc_curves(committed: CommittedState) -> list[RocCurve]:

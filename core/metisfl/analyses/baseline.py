@@ -2,6 +2,7 @@
 
 The first sum has only counts. The second adds the moments of the cells that may be shown, so not even the controller
 gets those of a few rows. A third is taken around the means if a deviation is too small beside its mean for float64.
+If a site's values could be part of a number that a few rows or sites make up, histograms decide before the last sum.
 """
 
 from __future__ import annotations
@@ -9,14 +10,35 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 from functools import cached_property
+from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses.built_in import CODES, BuiltIn, Counts, Floats, listed, round_step
+from metisfl.analyses.built_in import (
+    CODES,
+    MIN_SITES,
+    BuiltIn,
+    Counts,
+    Floats,
+    listed,
+    power_sums,
+    presence,
+    round_step,
+)
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
+from metisfl.disclosure import values as rules
+from metisfl.disclosure.counts import hidden_parts
 from metisfl.spec.table import ColumnSpec
+
+_Mask: TypeAlias = NDArray[np.bool_]
+
+_HISTOGRAMS = 2000
+"""So many fit into an answer."""
+
+_SHOWN, _FEW_ROWS, _FEW_SITES = range(3)
+"""What a question's `verdicts` say of each number in each group."""
 
 
 class Table(BuiltIn):
@@ -30,9 +52,6 @@ class Table(BuiltIn):
     @cached_property
     def numbers(self) -> list[ColumnSpec]:
         return [column for column in self.variables if column.is_number]
-
-    def first(self) -> Question:
-        return Question()
 
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
@@ -52,7 +71,9 @@ class Table(BuiltIn):
                 **{f"counts{i}": self._count(rows, column, group) for i, column in enumerate(self.variables)},
             }
         if "wanted" not in question:
-            return dict(rows.cache["counts"])
+            return {**rows.cache["counts"], **(self._survey(rows, question) if MIN_SITES in question else {})}
+        if "scales" in question:
+            return self._histograms(rows, question)
         shape = (len(self.numbers), groups)
         wanted, centres = question.checked("wanted", shape, 0, 1) != 0, question.checked("centres", shape, -1e21, 1e21)
         moments = np.zeros((2, *shape))
@@ -62,11 +83,16 @@ class Table(BuiltIn):
         return {**rows.cache["counts"], "moments": moments * wanted}
 
     def step(self, question: Question, totals: Arrays) -> Question | TableResult:
+        if "scales" in question:
+            return self._judge(question, totals)
         sizes, counts = totals["sizes"], {each.name: totals[f"counts{i}"] for i, each in enumerate(self.variables)}
         shape = (len(self.numbers), len(sizes))
         wanted = np.array([self._may_describe(counts[each.name]) for each in self.numbers], np.bool_).reshape(shape)
+        if "verdicts" not in question:
+            question = question.replace(**self._surveyed(question, totals))
+        wanted &= question["verdicts"] == _SHOWN
         if wanted.any() and "wanted" not in question:
-            return Question(wanted=wanted, centres=np.zeros(shape))
+            return question.replace(wanted=wanted, centres=np.zeros(shape))
         present = np.array([counts[each.name][:, :-1].sum(axis=1) for each in self.numbers]).reshape(shape)
         sums, squares = totals.get("moments", np.zeros((2, *shape)))
         shifts = sums / np.maximum(present, 1)
@@ -76,21 +102,96 @@ class Table(BuiltIn):
             step = 2.0 ** np.ceil(np.log2(np.sqrt(spread / np.maximum(present, 1)) + 1e-7 * np.abs(means) + 1e-300))
             return question.replace(centres=np.round(means / step) * step * is_lost, centred=1)
         deviations = np.sqrt(spread / np.maximum(present - 1, 1))
-        moments = zip(wanted, means, deviations, strict=True)
+        if (suspects := question["suspects"] & wanted & (deviations > 1e-15 * np.abs(means))).any():
+            scales = 2.0 ** np.round(np.log2(np.where(suspects, deviations, 1)))
+            return question.replace(
+                suspects=suspects, scales=scales, origins=np.round(means / scales) * scales * suspects
+            )
+        moments, few = zip(wanted, means, deviations, strict=True), self._by_column(question["few"])
+        left_out = self.small(sizes) | question["few_groups"]
         lines: list[Characteristic] = []
         for column in self.variables:
             if column.is_number:
-                lines += self._number(column, counts[column.name], *next(moments))
+                lines += self._number(column, counts[column.name], few[column.name], left_out, *next(moments))
             else:
-                lines += self._category(column, counts[column.name])
-        # The total would show the size of a small group.
-        rows = None if self.small(sizes).any() else int(sizes.sum())
+                lines += self._category(column, counts[column.name], few[column.name], left_out)
+        # The total would show the size of a group that is left out.
+        rows = None if left_out.any() else int(sizes.sum())
+        groups = zip(self.groups, sizes, left_out, strict=True)
         return TableResult(
-            **self.summary(rows, totals, self._problems(sizes, lines)),
+            **self.summary(rows, totals, self._problems(question, sizes, counts, lines)),
             by=self.spec.by,
-            groups=[Group(name=name, rows=self.shown(size)) for name, size in zip(self.groups, sizes, strict=True)],
+            groups=[Group(name=name, rows=None if is_left_out else int(size)) for name, size, is_left_out in groups],
             characteristics=lines,
         )
+
+    def _survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Which cells the site adds to, and which of its numbers are suspect."""
+        counts, min_count = rows.cache["counts"], self.table.min_count
+        parts = [_parts(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.variables)]
+        suspects = [[rules.is_suspect(each, min_count) for each in self._by_group(rows, one)] for one in self.numbers]
+        return {
+            **presence(question, groups=counts["sizes"], cells=np.hstack([np.zeros((len(self.groups), 0)), *parts])),
+            "suspects": np.array(suspects, np.bool_).reshape(len(self.numbers), len(self.groups)),
+        }
+
+    def _surveyed(self, question: Question, totals: Arrays) -> dict[str, ArrayLike]:
+        """What the later questions keep of the first total. `few`: the cells of too few sites."""
+        shape, width = (len(self.numbers), len(self.groups)), sum(len(each.values or "1") for each in self.variables)
+        few = np.broadcast_to(self.of_few_sites(question, totals, "cells"), (len(self.groups), width))
+        of_numbers = np.array([self._by_column(few)[each.name][:, 0] for each in self.numbers]).reshape(shape)
+        has_rules = self.table.min_count > 1 or question.get(MIN_SITES, 1) > 1
+        return {
+            "few": few,
+            "few_groups": np.broadcast_to(self.of_few_sites(question, totals, "groups"), len(self.groups)),
+            "verdicts": np.where(of_numbers, _FEW_SITES, _SHOWN).astype(np.int8),
+            "suspects": (totals.get("suspects", np.zeros(shape)) > 0) & has_rules,
+        }
+
+    def _histograms(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Of the first suspects. For each cell of a histogram, the site also says whether it has other values."""
+        shape = (len(self.numbers), len(self.groups))
+        origins, scales = (
+            question.checked("origins", shape, -1e21, 1e21),
+            question.checked("scales", shape, 1e-40, 1e21),
+        )
+        chosen = np.argwhere(question.checked("suspects", shape, 0, 1))[:_HISTOGRAMS]
+        cells, powers = np.zeros((len(chosen), rules.CELLS), np.int64), np.zeros((len(chosen), 2))
+        for number in np.unique(chosen[:, 0]):
+            by_group = self._by_group(rows, self.numbers[number])
+            for index in np.flatnonzero(chosen[:, 0] == number):
+                place = tuple(chosen[index])
+                values = (by_group[place[1]] - origins[place]) / scales[place]
+                cells[index], powers[index] = rules.histogram(values), power_sums(values)
+        sizes = cells.sum(axis=1, keepdims=True)
+        # A single value is no constant that a reader could know.
+        return {"cells": cells, "powers": powers, **presence(question, others=(cells < sizes) | (sizes == 1))}
+
+    def _judge(self, question: Question, totals: Arrays) -> Question:
+        suspects, verdicts = question["suspects"].copy(), question["verdicts"].copy()
+        few = np.broadcast_to(self.of_few_sites(question, totals, "others"), totals["cells"].shape)
+        for index, place in enumerate(map(tuple, np.argwhere(suspects)[:_HISTOGRAMS])):
+            cells, suspects[place] = totals["cells"][index], False
+            if rules.shows_few_rows(
+                cells, rules.squares_of(cells.sum(), totals["powers"][index]), self.table.min_count
+            ):
+                verdicts[place] = _FEW_ROWS
+            elif few[index].any():
+                verdicts[place] = _FEW_SITES
+        kept = {name: each for name, each in question.items() if suspects.any() or name not in ("scales", "origins")}
+        return Question(**kept).replace(suspects=suspects, verdicts=verdicts)
+
+    def _by_group(self, rows: Rows, column: ColumnSpec) -> list[Floats]:
+        """The values that are not missing."""
+        values = self.values(rows, column.name)
+        present = ~np.isnan(values)
+        group = self.group_of(rows)[present]
+        ends = np.bincount(group, minlength=len(self.groups)).cumsum()
+        return np.split(values[present][group.argsort(kind="stable")], ends[:-1])
+
+    def _by_column(self, cells: NDArray[np.bool_]) -> dict[str, NDArray[np.bool_]]:
+        ends = np.cumsum([len(each.values or "1") for each in self.variables], dtype=np.intp)
+        return dict(zip((each.name for each in self.variables), np.split(cells, ends, axis=1), strict=False))
 
     def _count(self, rows: Rows, column: ColumnSpec, group: NDArray[np.intp]) -> Counts:
         values, width = self.values(rows, column.name), len(column.values or (*CODES, "other")) + 1
@@ -105,10 +206,17 @@ class Table(BuiltIn):
         return np.asarray((present[:, 0] >= self.table.min_count) & ~is_revealing.any(axis=1))
 
     def _number(
-        self, column: ColumnSpec, counts: Counts, wanted: NDArray[np.bool_], means: Floats, deviations: Floats
+        self,
+        column: ColumnSpec,
+        counts: Counts,
+        few: _Mask,
+        left_out: _Mask,
+        wanted: _Mask,
+        means: Floats,
+        deviations: Floats,
     ) -> Iterator[Characteristic]:
-        parts = np.column_stack([counts[:, :-1].sum(axis=1), counts[:, -1]])
-        present, missing = zip(*map(self._cells, parts), strict=True)
+        parts = _parts(column, counts)
+        present, missing = zip(*map(self._cells, parts, few, left_out), strict=True)
         cells = []
         for index, cell in enumerate(present):
             mean, deviation = float(means[index]), float(deviations[index])
@@ -124,43 +232,64 @@ class Table(BuiltIn):
         yield Characteristic(column=column.name, kind="Number", cells=cells)
         yield from _missing(column, missing)
 
-    def _category(self, column: ColumnSpec, counts: Counts) -> Iterator[Characteristic]:
-        *lines, missing = zip(*map(self._cells, counts), strict=True)
+    def _category(self, column: ColumnSpec, counts: Counts, few: _Mask, left_out: _Mask) -> Iterator[Characteristic]:
+        *lines, missing = zip(*map(self._cells, counts, few, left_out), strict=True)
         for value, cells in zip(column.values or (), lines, strict=True):
             yield Characteristic(column=column.name, kind="Value", value=value, cells=list(cells))
         yield from _missing(column, missing)
 
-    def _cells(self, counts: Counts) -> list[Cell]:
-        """The parts of one group. Its size is shown, so a larger count is hidden with the small ones."""
-        size, hidden = int(counts.sum()), self.small(counts)
-        if self.small(size):
+    def _cells(self, counts: Counts, few: _Mask, is_left_out: bool) -> list[Cell]:
+        """The parts of one group, whose size is shown. `few`: the values that too few sites have."""
+        if is_left_out:
             return [Cell()] * len(counts)
-        if few := int(hidden.sum()):
-            for index in np.argsort(counts, kind="stable")[np.count_nonzero(counts < self.table.min_count) :]:
-                hidden[index] = True
-                if counts[hidden].sum() > few + self.table.min_count:  # Otherwise, each is at its lower bound.
-                    break
+        size, hidden = int(counts.sum()), hidden_parts(counts, self.table.min_count, np.append(few, False))
         return [
             Cell() if is_hidden else Cell(count=int(count), percent=100 * count / size if size else None)
             for count, is_hidden in zip(counts, hidden, strict=True)
         ]
 
-    def _problems(self, sizes: Counts, lines: list[Characteristic]) -> Iterator[Problem]:
+    def _problems(
+        self, question: Question, sizes: Counts, counts: Mapping[str, Counts], lines: list[Characteristic]
+    ) -> Iterator[Problem]:
         limit, is_small = self.table.min_count, self.small(sizes)
         if sizes.sum() < limit:
             yield self.too_few_rows()
         elif names := [self.groups[index] for index in np.flatnonzero(is_small)]:
             message = f"nothing is shown of {listed(names)}: fewer than {limit} rows"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+        if names := [self.groups[index] for index in np.flatnonzero(question["few_groups"] & ~is_small)]:
+            yield self.few_sites(question, f"nothing is shown of {listed(names)}", "rows in such a group", names)
+        shown = ~(is_small | question["few_groups"])
+        verdicts = dict(zip((each.name for each in self.numbers), question["verdicts"], strict=True))
+        # A small count is hidden anyway, and that is the reason given.
+        of_sites = {
+            each.name: (few & ~self.small(_parts(each, counts[each.name])[:, :-1])).any(axis=1)
+            | (verdicts.get(each.name, _SHOWN) == _FEW_SITES) & ~few.any(axis=1)
+            for each, few in zip(self.variables, self._by_column(question["few"]).values(), strict=True)
+        }
+        if names := [name for name, groups in of_sites.items() if groups[shown].any()]:
+            yield self.few_sites(question, f"some cells of {listed(names)} are hidden", "these values", names)
+        if names := [name for name, each in verdicts.items() if (each[shown] == _FEW_ROWS).any()]:
+            message = (
+                f"some means of {listed(names)} are hidden: fewer than {limit} rows make up nearly all the variance, "
+                "or have one of at most three values; correct extreme values, or declare a category"
+            )
+            yield Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)
+        explained = {name: each | (verdicts.get(name, _SHOWN) == _FEW_ROWS) for name, each in of_sites.items()}
         incomplete = (
             line.column
             for line in lines
-            for cell, is_hidden in zip(line.cells, is_small, strict=True)
-            if not is_hidden and (cell.count is None or (line.kind == "Number" and cell.count and cell.mean is None))
+            for cell, is_open in zip(line.cells, shown & ~explained[line.column], strict=True)
+            if is_open and (cell.count is None or (line.kind == "Number" and cell.count and cell.mean is None))
         )
         if names := list(dict.fromkeys(incomplete)):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+
+
+def _parts(column: ColumnSpec, counts: Counts) -> Counts:
+    """The counts that a table shows, with the missing values last. A number has one for all its values."""
+    return np.column_stack([counts[:, :-1].sum(axis=1), counts[:, -1]]) if column.is_number else counts
 
 
 def _missing(column: ColumnSpec, cells: tuple[Cell, ...]) -> Iterator[Characteristic]:

@@ -12,15 +12,22 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl import text
-from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Rows, is_small
+from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Question, Rows
 from metisfl.api.analyses import Problem, ProblemReason
+from metisfl.disclosure import sites
+from metisfl.disclosure.counts import is_small
 from metisfl.spec.table import ColumnSpec
 
 Floats: TypeAlias = NDArray[np.float64]
 Counts: TypeAlias = NDArray[np.int64]
 
 CODES = (0, 1, 2)
-"""The usual codes of a category that is declared as a number. The mean of such a column is a count in disguise."""
+"""The usual codes of a category that is declared as a number. Their counts end an analysis before any moment is
+summed, and are all that sites of release 0.3.0 can tell. `metisfl.disclosure` has the rules for any values."""
+
+MIN_SITES = "min_sites"
+"""In each question of an analysis whose sites all send what `metisfl.disclosure` needs: the least number of sites
+behind a sum, which is 1 without masks. Other questions have the answers of release 0.3.0."""
 
 _LARGEST_VALUE = 1e20
 """Sums of squares then fit into an answer."""
@@ -32,6 +39,9 @@ class BuiltIn(Analysis):
     @property
     @abstractmethod
     def required(self) -> list[str]: ...
+
+    def first(self) -> Question:
+        return Question()
 
     @cached_property
     def declared(self) -> dict[str, ColumnSpec]:
@@ -111,9 +121,31 @@ class BuiltIn(Analysis):
             "problems": found,
         }
 
+    def of_few_sites(self, question: Question, totals: Arrays, name: str) -> NDArray[np.bool_]:
+        """Which sums behind the part `name` of `presence` must be withheld. The shape is () if sites were not asked."""
+        if not counts_sites(question):
+            return np.zeros((), np.bool_)
+        return sites.are_few(totals[sites.PREFIX + name], int(question[MIN_SITES]))
+
+    def few_sites(self, question: Question, withheld: str, what: str, names: Iterable[str] = ()) -> Problem:
+        message = (
+            f"{withheld}: fewer than minContributors ({question[MIN_SITES]}) sites have {what}, so masks would not "
+            "hide their sums; merge values, leave out the column, or ask these sites to set showOwnSums"
+        )
+        return Problem(reason=ProblemReason.FEW_SITES, message=message, terms=list(names))
+
     def too_few_rows(self, needed: int = 0) -> Problem:
         message = f"fewer than {max(needed, self.table.min_count)} rows can be used, so there is no result"
         return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
+
+
+def counts_sites(question: Question) -> bool:
+    return MIN_SITES in question and int(question.checked(MIN_SITES, (), 1)) > 1
+
+
+def presence(question: Question, **counts: Any) -> dict[str, Any]:
+    """The parts of an answer with which a site says to which sums it adds, if the question asks for that."""
+    return {sites.PREFIX + name: sites.presence(each) for name, each in counts.items() if counts_sites(question)}
 
 
 def named(name: str | None) -> str:

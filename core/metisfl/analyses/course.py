@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from metisfl.analyses.building import build_analysis, document_of
+from metisfl.analyses.built_in import MIN_SITES, BuiltIn
 from metisfl.analyses.interface import AnalysisError, Question, Rows
 from metisfl.analyses.sums import Step
-from metisfl.api.analyses import AnalysisResult
+from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 from metisfl.entrypoints import CodeError, explain
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
@@ -18,8 +19,9 @@ from metisfl.wire.sums import Summands
 class Course:
     """The constructor and the methods may run a user's code, and raise AnalysisError."""
 
-    def __init__(self, entry: AnalysisSpec, table: TableSpec, *, masked: bool) -> None:
-        self._name = entry.name
+    def __init__(self, entry: AnalysisSpec, table: TableSpec, *, masked: bool, min_sites: int | None = 1) -> None:
+        """`min_sites`: minContributors, or 1 without masks; None if a site cannot send what the rules need."""
+        self._name, self._min_sites = entry.name, min_sites
         with _explained("the constructor"):
             self._analysis = build_analysis(entry, table, masked=masked)
         # Kept for its cache. Otherwise, each step of trees would go through the whole forest again.
@@ -30,6 +32,8 @@ class Course:
             question = self._analysis.first()
         if not isinstance(question, Question):
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
+        if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:
+            question = question.replace(**{MIN_SITES: self._min_sites})
         return self._step(1, question)
 
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:
@@ -38,8 +42,20 @@ class Course:
         with _explained("step()"):
             found = self._analysis.step(step.question, totals)
             if not isinstance(found, Question):
-                return document_of(found)
+                result = document_of(found)
+                return result.model_copy(update={"problems": [*self._unchecked(step), *result.problems]})
         return self._step(step.step + 1, found)
+
+    def _unchecked(self, step: Step) -> Iterator[Problem]:
+        analysis = self._analysis
+        has_rules = isinstance(analysis, BuiltIn) and (analysis.masked or analysis.table.min_count > 1)
+        if has_rules and MIN_SITES not in step.arrays:
+            message = (
+                "a site had release 0.3.0 when the study began, so nothing has checked whether a few rows or a few "
+                "sites make up a number of this result; review it before you pass it on, or upgrade all sites and run "
+                "a new study"
+            )
+            yield Problem(reason=ProblemReason.DISCLOSURE_NOT_CHECKED, message=message)
 
     def _step(self, number: int, question: Question) -> Step:
         with _explained("contribute(), for a site without rows,"):

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import Floats, named, rough_scale, symmetric, triangle
+from metisfl.analyses.built_in import Floats, named, symmetric, triangle
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression import Regression
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
@@ -70,6 +70,13 @@ class Glm(Regression):
         read = {Family.BINOMIAL: self.events, Family.POISSON: self.not_negative, Family.GAUSSIAN: self.values}
         return read[self.family](rows, named(self.spec.outcome))
 
+    def summed(self, rows: Rows, question: Question) -> dict[str, Floats]:
+        if self.family is Family.BINOMIAL:
+            return {}
+        centre, scale = question.checked("outcome", (2,)) if self.family is Family.GAUSSIAN else (0, 1)
+        exposure = {} if self.spec.exposure is None else {self.spec.exposure: self._exposure(rows)}
+        return {named(self.spec.outcome): (self.outcome(rows) - centre) / scale, **exposure}
+
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
         sums = super().describe(rows)
         if self.family is Family.POISSON:
@@ -79,7 +86,7 @@ class Glm(Regression):
     def begin(self, totals: Arrays) -> dict[str, Any]:
         beta, rows, events = np.zeros(len(self.terms)), int(totals["rows"]), int(totals["events"])
         if self.family is Family.GAUSSIAN:
-            return newton.start(beta) | {"outcome": rough_scale(rows, totals["moments"][-1])}
+            return newton.start(beta)
         part, rest = totals["rate"] if self.family is Family.POISSON else (events, rows - events)
         beta[0] = math.log(part / rest)
         return newton.start(beta)

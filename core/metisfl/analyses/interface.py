@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.api.analyses import AnalysisResult
+from metisfl.disclosure.counts import is_small
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 
@@ -153,11 +154,6 @@ class Analysis(ABC):
         count = int(used.sum()) if rows.persons is None else len(np.unique(rows.persons[used]))
         if not self.masked:
             refuse_small(count, min_count, "rows that it can use")
-
-
-def is_small(counts: ArrayLike, min_count: int) -> NDArray[np.bool_]:
-    """Which counts must not be shown."""
-    return np.asarray(np.greater(counts, 0) & np.less(counts, min_count))
 
 
 def refuse_small(counts: ArrayLike, min_count: int, what: str) -> None:

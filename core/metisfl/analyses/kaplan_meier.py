@@ -13,7 +13,7 @@ from functools import cached_property
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, round_step, symmetric, triangle
+from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, presence, round_step, symmetric, triangle
 from metisfl.analyses.distributions import Z95, chi_square_p
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.newton import estimable
@@ -44,9 +44,6 @@ class KaplanMeier(BuiltIn):
         """The cells from one round time to the next."""
         return 1 if self.table.min_count == 1 else int(round_step(max((len(self.edges) - 1) / _ROUND_TIMES, 2)))
 
-    def first(self) -> Question:
-        return Question()
-
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         if not self.masked:
@@ -61,24 +58,39 @@ class KaplanMeier(BuiltIn):
         np.add.at(counts, (self.group_of(rows), self.events(rows, named(self.spec.event)).astype(np.intp), cells), 1)
         excess, variance = _log_rank_sums(counts)
         sums = {"counts": counts, "left_out": self.left_out(rows), "excess": excess, "variance": triangle(variance)}
-        return {**sums, "rounds": (self.edges[cells] != times).any()}
+        groups = [counts.sum(axis=(1, 2)), counts[:, 1].sum(axis=1)]
+        sites = presence(question, groups=np.array(groups), strata=variance.diagonal() > 1e-12)
+        return {**sums, **sites, "rounds": (self.edges[cells] != times).any()}
 
     def step(self, question: Question, totals: Arrays) -> SurvivalResult:
         counts = totals["counts"]
         sizes, events = counts.sum(axis=(1, 2)), counts[:, 1].sum(axis=1)
-        may_test = not self.small([sizes, events]).any()
-        curves = [self._curve(name, each) for name, each in zip(self.groups, counts, strict=True)]
-        # The total would show the size of a small group.
-        rows = None if self.small(sizes).any() else int(sizes.sum())
+        few = np.broadcast_to(self.of_few_sites(question, totals, "groups"), (2, len(sizes)))
+        # A group with few rows or events has no curve anyway, and a problem of its own.
+        withheld = (few[0] & ~self.small(sizes)) | (few[1] & ~self.small(events))
+        may_test = not (self.small([sizes, events]).any() or withheld.any())
+        may_stratify = may_test and not self.of_few_sites(question, totals, "strata").any()
+        curves = [
+            Curve(name=name) if is_withheld else self._curve(name, each)
+            for name, each, is_withheld in zip(self.groups, counts, withheld, strict=True)
+        ]
+        problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
+        if names := [self.groups[index] for index in np.flatnonzero(withheld)]:
+            what = f"no curve for {listed(names)}, and no test"
+            problems.append(self.few_sites(question, what, "rows or events in such a group", names))
+        elif may_test and not may_stratify:
+            problems.append(self.few_sites(question, "no stratified test", "one of the groups beside another one"))
+        # The total would show the size of a group that is left out.
+        rows = None if (self.small(sizes) | withheld).any() else int(sizes.sum())
         return SurvivalResult(
-            **self.summary(rows, totals, [*self._problems(sizes, events, curves), *self._coarseness(totals)]),
+            **self.summary(rows, totals, problems),
             time=named(self.spec.time),
             event=named(self.spec.event),
             by=self.spec.by,
             time_step=float(self.spec.step_of_time),
             curves=curves,
             log_rank=_test(*_log_rank_sums(counts)) if may_test else None,
-            stratified_log_rank=_test(totals["excess"], symmetric(totals["variance"])) if may_test else None,
+            stratified_log_rank=_test(totals["excess"], symmetric(totals["variance"])) if may_stratify else None,
         )
 
     def _problems(self, sizes: Counts, events: Counts, curves: list[Curve]) -> Iterator[Problem]:
@@ -95,7 +107,9 @@ class KaplanMeier(BuiltIn):
                 yield Problem(reason=reason, message=message, terms=names)
         limit = self.table.min_count
         if names := [
-            each.name for each, count in zip(curves, events, strict=True) if count >= limit and not each.points
+            each.name
+            for each, count in zip(curves, events, strict=True)
+            if count >= limit and each.rows and not each.points
         ]:
             message = (
                 f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows; "

@@ -1,12 +1,14 @@
 """What Glm and Cox share: the terms, the checks of the first total, the iteration, and the table of coefficients.
 
 The first sum has counts and moments. They decide whether the model may be fitted, and give each term a centre and a
-scale. Every further sum has the likelihood, the score and the information at the question's coefficients.
+scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further sum has the
+likelihood, the score and the information at the question's coefficients.
 """
 
 from __future__ import annotations
 
 import math
+import zlib
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -15,21 +17,26 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses import newton
+from metisfl.analyses import design_review, newton
 from metisfl.analyses.built_in import (
     CODES,
+    MIN_SITES,
     BuiltIn,
     Counts,
     Floats,
     code_counts,
+    counts_sites,
     listed,
     named,
     power_sums,
+    presence,
     rough_scale,
+    symmetric,
 )
 from metisfl.analyses.distributions import critical_value, two_sided_p
-from metisfl.analyses.interface import Arrays, Question, Rows, is_small, refuse_small
+from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult, Term
+from metisfl.disclosure.counts import is_small
 from metisfl.spec.table import ColumnSpec
 
 _ROWS_PER_TERM = 3
@@ -39,6 +46,9 @@ _EVENTS_PER_TERM = 10
 """The usual rule of thumb, below which estimates tend to be too large."""
 
 _LARGEST_SUM = 1e60
+
+_CELLS = 4096
+"""Equal rows of a design are counted in one of so many cells, which a hash chooses."""
 
 
 class Regression(BuiltIn):
@@ -54,6 +64,10 @@ class Regression(BuiltIn):
     @abstractmethod
     def outcome(self, rows: Rows) -> Floats:
         """Of the used rows."""
+
+    def summed(self, rows: Rows, question: Question) -> dict[str, Floats]:
+        """By name, the numbers beside the terms whose sums a result shows. They are reviewed with the terms."""
+        return {}
 
     @abstractmethod
     def prepare(self, rows: Rows, design: Floats) -> Any:
@@ -94,9 +108,6 @@ class Regression(BuiltIn):
                 ]
         return terms
 
-    def first(self) -> Question:
-        return Question()
-
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         if self.masked or min_count == 1:
@@ -106,10 +117,18 @@ class Regression(BuiltIn):
         refuse_small(self._outcome_groups(own), min_count, "rows with one of the outcomes")
         if rare := list(self._rare(own, min_count)):
             refuse_small(1, min_count, f"rows with a value of {listed(rare, 'or')}")
+        if own["rows"]:
+            question = Question(**self._scaling(own), **self._outcome_scaling(own))
+            if finding := design_review.of_own_rows(self._reviewed(rows, question), min_count):
+                refuse_small(1, min_count, f"rows that make up {self._combination(finding, question)[0]}")
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         if "beta" not in question:
-            return self._counts(rows) | self.describe(rows)
+            events, outcome = self._counts(rows)["events"], self.outcome(rows)
+            outcomes = self._outcome_groups({"events": np.asarray(events), "rows": np.asarray(len(outcome))})
+            return self._counts(rows) | self.describe(rows) | presence(question, outcomes=np.array(outcomes))
+        if "review" in question:
+            return self._counts(rows) | self._review_sums(rows, question)
         beta = question.checked("beta", (len(self.terms),)).astype(np.float64)
         with np.errstate(all="ignore"):
             sums = self.derivatives(self._prepared(rows, question), beta, question)
@@ -136,7 +155,16 @@ class Regression(BuiltIn):
         if "beta" not in question:
             if (problem := self._obstacle(totals)) is not None:
                 return self.result(totals, [problem])
-            return Question(**self._scaling(totals), **self.begin(totals))
+            if self.of_few_sites(question, totals, "outcomes").any():
+                problem = self.few_sites(question, "no model was fitted", f"rows {self._with_event}")
+                return self.result(totals, [problem]).model_copy(update={"events": None})
+            has_rules = counts_sites(question) or self.table.min_count > 1
+            review = design_review.START if MIN_SITES in question and has_rules else {}
+            return question.replace(
+                **self._scaling(totals), **self._outcome_scaling(totals), **self.begin(totals), **review
+            )
+        if "review" in question:
+            return self._review(question, totals)
         floor = 0.0 if self.has_intercept else 1e-3 * float(totals["events"])
         following = newton.advance(question, totals, self.units(question), floor)
         if following is None:
@@ -197,20 +225,100 @@ class Regression(BuiltIn):
         return dict(rows.cache["counts"])
 
     def _prepared(self, rows: Rows, question: Question) -> Any:
+        key = [np.asarray(question.get(name, 0)).tolist() for name in ("centre", "scale")]
+        if rows.cache.get("scaling") != key:
+            rows.cache.update(prepared=self.prepare(rows, self._design(rows, question)), scaling=key)
+        return rows.cache["prepared"]
+
+    def _design(self, rows: Rows, question: Question) -> Floats:
         shape = (len(self.terms),)
         centre, scale = question.checked("centre", shape), question.checked("scale", shape, low=1e-100)
-        key = (centre.tolist(), scale.tolist())
-        if rows.cache.get("scaling") != key:
-            design = np.ones((len(self.terms), self.used(rows).sum()))
-            lines = iter(design[self.has_intercept :])
-            for column in self.variables:
-                values = self.values(rows, column.name)
-                for index in range(1, len(column.values or "01")):
-                    next(lines)[:] = values if column.is_number else values == index
-            design -= centre[:, None]
-            design /= scale[:, None]
-            rows.cache.update(prepared=self.prepare(rows, design), scaling=key)
-        return rows.cache["prepared"]
+        design = np.ones((len(self.terms), self.used(rows).sum()))
+        lines = iter(design[self.has_intercept :])
+        for column in self.variables:
+            values = self.values(rows, column.name)
+            for index in range(1, len(column.values or "01")):
+                next(lines)[:] = values if column.is_number else values == index
+        design -= centre[:, None]
+        design /= scale[:, None]
+        return design
+
+    def _reviewed(self, rows: Rows, question: Question) -> Floats:
+        """A constant, the other terms, and `summed`."""
+        terms = self._design(rows, question)[self.has_intercept :]
+        return np.vstack([np.ones(terms.shape[1]), terms, *self.summed(rows, question).values()])
+
+    def _review_sums(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        design, is_stratified = self._reviewed(rows, question), not self.has_intercept
+        sums = self._cell_counts(design[: self._width], self.outcome(rows)) if "basis" not in question else {}
+        if is_stratified and design_review.counts_sites(question) and not self.outcome(rows).any():
+            design = design[:, :0]  # A stratum without events adds nothing to the fit.
+        return sums | design_review.contribute(design, question, self.table.min_count, stratified=is_stratified)
+
+    def _cell_counts(self, design: Floats, outcome: Floats) -> dict[str, ArrayLike]:
+        """The rows without and with an event in each cell, unless the site alone has more cells than a saturated model.
+        These counts then follow from the sums of the fit anyway."""
+        counts, left = np.zeros((2, _CELLS), np.int64), np.arange(len(outcome))
+        for _ in range(len(design)):
+            if len(left):
+                cell, equal = design[:, left[0]] + 0.0, left  # The addition removes negative zeros.
+                for line, value in zip(design[1:], cell[1:], strict=True):
+                    equal = equal[line[equal] == value]
+                counts[:, zlib.crc32(cell.tobytes()) % _CELLS] += np.bincount(outcome[equal] != 0, minlength=2)
+                left = np.delete(left, left.searchsorted(equal))
+        return {"cell_counts": counts * (not len(left)), "ones": np.count_nonzero(outcome == 1)}
+
+    def _review(self, question: Question, totals: Arrays) -> Question | RegressionResult:
+        found = None
+        if self.masked:  # Otherwise, each site has reviewed its own rows in `check`.
+            found = design_review.advance(question, totals, self.table.min_count, int(question[MIN_SITES]))
+        if "cell_counts" in totals and (problem := self._small_cell(totals)) is not None:
+            return self.result(totals, [problem])
+        if found is None:
+            return Question(**{name: each for name, each in question.items() if name not in design_review.STATE})
+        if isinstance(found, Question):
+            return found
+        what, names = self._combination(found, question)
+        if found.of_sites:
+            return self.result(
+                totals, [self.few_sites(question, "no model was fitted", f"some values of {what}", names)]
+            )
+        message = (
+            f"fewer than {self.table.min_count} rows make up nearly all of {what}, so no model was fitted: it would "
+            "show their values; merge rare values or cells, correct or transform extreme values, or leave out a column"
+        )
+        return self.result(totals, [Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)])
+
+    def _small_cell(self, totals: Arrays) -> Problem | None:
+        """A model with a coefficient for each cell shows the events of each, whatever the coding."""
+        counts = totals["cell_counts"]
+        if counts.sum() < totals["rows"]:
+            return None
+        rank = newton.estimable(symmetric(totals["gram"])[: self._width, : self._width]).sum()
+        if np.count_nonzero(counts.any(axis=0)) > rank or not self._shows_small_count(counts, totals):
+            return None
+        names = [each.name for each in self.variables]
+        message = (
+            f"a cell of {listed(names)} has fewer than {self.table.min_count} rows with one of the outcomes, and a "
+            "model with a coefficient for each cell would show their number, so none was fitted"
+        )
+        return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
+
+    def _combination(self, finding: design_review.Finding, question: Question) -> tuple[str, list[str]]:
+        """In words, and the names of its columns."""
+        others = self.summed(Rows.empty(self.columns), question)
+        columns = [None, *(term.column for term in self.terms[self.has_intercept :]), *others]
+        chosen = (name for name, is_part in zip(columns, finding.columns, strict=True) if is_part and name)
+        names = list(dict.fromkeys(chosen))
+        return ("a combination of " if len(names) > 1 else "") + listed(names), names
+
+    @property
+    def _width(self) -> int:
+        """The terms with a constant."""
+        return len(self.terms) + (not self.has_intercept)
+
+    def _outcome_scaling(self, totals: Arrays) -> dict[str, Any]:
+        return {} if self.has_events else {"outcome": rough_scale(int(totals["rows"]), totals["moments"][-1])}
 
     def _scaling(self, totals: Arrays) -> dict[str, Floats]:
         moments = iter(totals["moments"])
@@ -269,7 +377,10 @@ class Regression(BuiltIn):
         outcome of 0 and 1, they show the other rows, too."""
         if len(self.variables) > 1 or totals["cross_table"].sum() < totals["rows"]:
             return False
-        others, events = totals["cross_table"]
+        return self._shows_small_count(totals["cross_table"], totals)
+
+    def _shows_small_count(self, cross_table: Counts, totals: Arrays) -> bool:
+        others, events = cross_table
         is_share = self.has_intercept and self.spec.exposure is None and totals["ones"] == events.sum()
         return bool(self.small([events * (self.has_events or is_share), others * is_share]).any())
 

@@ -4,13 +4,14 @@ The wide numbers of every answer begin with three of its own:
 
 1. The sum of all its counts. Counts wrap around at 2³², and this does not, so an overflow is noticed.
 2. The number of the site's rows. Its total must stay the same in all steps.
-3. The number of rows that the analysis uses, which the gate of a site compares with its policy.
+3. The number of rows that the analysis uses, which the gate of a site compares with its policy. In the census, it is
+   the site's rows plus 1 if the site sends what `metisfl.disclosure` needs. Sites of release 0.3.0 add nothing.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 from typing import Annotated, Any, Literal, NamedTuple, Self, TypeAlias
 
@@ -18,7 +19,9 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 
+from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.interface import AnalysisError, Arrays, Question
+from metisfl.disclosure.sites import PREFIX
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.fields import ObjectName
 from metisfl.spec.table import ColumnSpec, TableSpec
@@ -100,7 +103,19 @@ class CensusOf:
             is_constant = masked and len(values) > 0 and values.min() == values.max()
             only = -1 if not is_constant else int(values[0] != 0 if column.is_number else values[0])
             flags += [len(values) > 0, *(index == only for index in range(_width(column)))]
-        return _summands(Sizes(rows, rows), (), np.array(flags, np.int64))
+        return _summands(Sizes(rows, rows + 1), (), np.array(flags, np.int64))
+
+    @staticmethod
+    def knows_rules(total: Summands, sites: int) -> bool:
+        """Whether all of so many contributors send what `metisfl.disclosure` needs."""
+        sizes = Sizes.of(total)
+        return sizes.used - sizes.rows == sites
+
+    @classmethod
+    def of_group(cls, total: Summands, learners: int) -> Summands:
+        """A group's total for its aggregator, which knows the rules if all of its learners do."""
+        rows = Sizes.of(total).rows
+        return _summands(Sizes(rows, rows + cls.knows_rules(total, learners)), (), total.counts)
 
     def as_one_site(self, total: Summands) -> Summands:
         """The answer of an aggregator, from the total of its group."""
@@ -109,15 +124,17 @@ class CensusOf:
             flags += [sites > 0, *((only == sites) & (only > 0))]
         return _summands(Sizes.of(total), (), np.array(flags, np.int64))
 
-    def contributors(self, total: Summands, entry: AnalysisSpec, minimum: int) -> int | None:
+    def contributors(self, total: Summands, entry: AnalysisSpec, minimum: int, *, judged: bool = False) -> int | None:
         """The least number of sites behind a part of this analysis's sums; None if no site has values.
 
-        Raises SumError if masks, which need `minimum` sites, would not hide a site's sums.
+        Raises SumError if masks, which need `minimum` sites, would not hide a site's sums. `judged`: the analysis
+        counts the sites behind each value itself.
         """
         flags, sites = self._flags(total), {"rows for it": int(total.counts[self._names.index(entry.name)])}
         for name in entry.reads(self._table):
             sites[f"values in column '{name}'"], only = flags[name]
-            if only.sum() == flags[name].has_values and (only > 0).sum() > 1 and only[only > 0].min() < minimum:
+            names_sites = only.sum() == flags[name].has_values and (only > 0).sum() > 1
+            if names_sites and not judged and only[only > 0].min() < minimum:
                 raise SumError(
                     f"column '{name}' has one value at each site, so the totals would reveal the sums of single sites "
                     "despite their masks; leave it out"
@@ -224,6 +241,14 @@ class Step(_Model):
             else:
                 raise AnalysisError(f"'{name}' has a value that is not finite, or beyond ±{_LARGEST:g}")
         return _summands(sizes, (round(math.ldexp(each, _FRACTION_BITS)) for each in floats), np.concatenate(counts))
+
+    def with_sites(self, answer: Summands, change: Callable[[NDArray[Any]], NDArray[Any]]) -> Summands:
+        """The answer, in which `change` has replaced the parts that count sites (`metisfl.disclosure.sites`)."""
+        names = [name for name, part in self.parts.items() if name.startswith(PREFIX) and part.shape[:1] == (2,)]
+        if MIN_SITES not in self.arrays or not names:
+            return answer
+        arrays = self.totals(answer)
+        return self.answer({**arrays, **{name: change(arrays[name]) for name in names}}, Sizes.of(answer))
 
     def totals(self, total: Summands) -> Arrays:
         """Floats are rounded once, so the order of the sites does not matter. Raises SumError."""

@@ -26,6 +26,12 @@ class ProblemReason(StrEnum):
     0 and 1. There is then no model, or no curve and no test."""
     SMALL_GROUP = "SmallGroup"
     """A value has fewer than minCount rows: no model, hidden cells, or no curve and no test."""
+    FEW_ROWS_DOMINATE = "FewRowsDominate"
+    """Fewer than minCount rows make up a number, or a combination of a model's columns: no mean, or no model."""
+    FEW_SITES = "FewSites"
+    """Under masks, fewer than minContributors sites have a group, a value, or a combination of a model's columns."""
+    DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
+    """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply."""
     COLLINEAR = "Collinear"
     """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. There is no
     model if a reference has no rows."""

@@ -78,6 +78,14 @@ class ConfusionMatrix(_Document):
     )
 
 
+class PartialConfusionMatrix(_Document):
+    """A confusion matrix with a count below `table.minCount`."""
+
+    version: int
+    source: str = Field(description="Learners or Evaluators")
+    counts: list[list[int | None]] = Field(description="Null for small counts, and for those that would reveal them")
+
+
 class CalibrationBin(_Document):
     """Examples with similar predicted risks."""
 
@@ -255,6 +263,9 @@ class FederationDocument(_Document):
     )
     confusion_matrices: list[ConfusionMatrix] = Field(
         default=[], description="Confusion matrices of the newest evaluated version, by learners and by evaluators"
+    )
+    partial_confusion_matrices: list[PartialConfusionMatrix] = Field(
+        default=[], description="With spec.table, those that have a count below minCount are here instead"
     )
     roc_curves: list[RocCurve] = Field(default=[], description="ROC curves of the same versions")
     calibration_curves: list[CalibrationCurve] = Field(default=[], description="Their calibration, for up to 8 labels")

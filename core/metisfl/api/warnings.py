@@ -80,6 +80,11 @@ class WarningReason(StrEnum):
     VALUES_WITHHELD = "ValuesWithheld"
     """Learners with fewer than table.minCount values in a column are not in its statistics. With secure aggregation,
     a column that fewer than minContributors learners have has none."""
+    VALUES_MERGED = "ValuesMerged"
+    """With secure aggregation, the statistics merge values of a category that fewer than minContributors sites have."""
+    DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
+    """A learner of an earlier release could not tell which values of categories it has, so the statistics may show
+    counts of fewer than minContributors sites."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """The results of spec.analyses do not include the rows of some learners."""
     ROWS_REPEATED = "RowsRepeated"

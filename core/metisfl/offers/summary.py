@@ -22,10 +22,10 @@ _PROTECTION = {
     Scheme.SWARM: "encrypted: the coordinator cannot read them; the sites that merge them read each one",
 }
 _SUMS = {
-    AnalysisType.TABLE: "counts, sums and sums of squares in each group",
-    AnalysisType.GLM: "counts, and in each step the likelihood, its gradient and the information matrix",
+    AnalysisType.TABLE: "counts in each group, also of single rows; sums, sums of squares and some histograms",
+    AnalysisType.GLM: "counts and moments, and in each step the likelihood, its gradient and the information matrix",
     AnalysisType.KAPLAN_MEIER: "events and censored rows in each step of time, also single ones",
-    AnalysisType.COX: "counts, and in each step the likelihood, its gradient and the information matrix; no times",
+    AnalysisType.COX: "counts and moments, and in each step the likelihood and its derivatives; no times",
     AnalysisType.BOOSTED_TREES: "for each level of each tree, histograms of rows and gradients, also of single rows",
     AnalysisType.CUSTOM: "whatever its code computes from the rows",
 }
@@ -73,6 +73,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("sums", f"exact, {how}; table.minCount is {terms.table.min_count}")
         yield _row("", "the number of rows, and which columns have values")
         yield from (_row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
+        yield _row("results", _results(terms, dataset))
     else:
         yield _row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
     if terms.has_statistics and terms.table is not None:
@@ -145,6 +146,17 @@ def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("", "also those of a model that is trained on this site's data alone")
     if dataset.share_sums:
         yield _row("", "with the sums behind pooled metrics, such as the number of examples in each class")
+
+
+def _results(terms: StudyTerms, dataset: Dataset) -> str:
+    """What docs/privacy/disclosure.md promises."""
+    if not terms.scheme.facts.masked:
+        sites = "may show this site's own sums"
+    elif dataset.policy.show_own_sums:
+        sites = "may show this site's own sums, as its policy has showOwnSums"
+    else:
+        sites = f"withhold groups and values of fewer than {terms.min_contributors} sites"
+    return f"built-in types withhold what shows fewer than minCount persons, and {sites}; not so a modified controller"
 
 
 def _training(terms: StudyTerms) -> str:

@@ -121,6 +121,10 @@ class PolicySpec(SpecModel):
     min_time_step: PositiveDecimalString | None = None
     """Least `timeStep` of an analysis of type KaplanMeier."""
 
+    show_own_sums: bool = False
+    """Whether results may show a group or a value that fewer than minContributors sites have, despite masks. All the
+    sites that have it must consent."""
+
     send_initial_model: bool = True
     send_statistics: bool = True
     """Whether the learner may contribute to the statistics of `spec.table`."""

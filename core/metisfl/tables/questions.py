@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import BaseModel, Field, FiniteFloat, TypeAdapter
 
+from metisfl.disclosure import sites
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, PrivateSize
@@ -95,7 +96,7 @@ class Presence(_Question):
     kind: Literal["Presence"] = "Presence"
 
     def shape(self, table: TableSpec) -> Shape:
-        # The first value is always zero. It shows if a mask is left over.
+        # The first value counts the sites that can answer `ValuePresence`; those of release 0.3.0 send 0.
         return Shape(1, len(table.columns))
 
     def answer(self, counted: Counted) -> Summands:
@@ -103,10 +104,37 @@ class Presence(_Question):
 
     def of(self, counts: Iterable[int]) -> Summands:
         """The answer of a site with so many values in each column."""
-        return Summands((0,), np.array([count > 0 for count in counts], np.int64))
+        return Summands((1,), np.array([count > 0 for count in counts], np.int64))
 
     def totals(self, table: TableSpec, total: Summands) -> dict[str, int]:
         return dict(zip((column.name for column in table.columns), total.counts.tolist(), strict=True))
+
+
+class ValuePresence(_Question):
+    """With masks: which values of each category a site has (`metisfl.disclosure.sites`)."""
+
+    kind: Literal["ValuePresence"] = "ValuePresence"
+
+    def shape(self, table: TableSpec) -> Shape:
+        # The first value is always zero. It shows if a mask is left over.
+        return Shape(1, 2 * sum(len(column.values or ()) for column in table.columns))
+
+    def answer(self, counted: Counted) -> Summands:
+        return self.of(Moments().totals(counted.table, Moments().answer(counted)))
+
+    def of(self, own: Totals) -> Summands:
+        """The answer of a site with these totals."""
+        counts = [count * self.asks(name) for name, column in own.columns.items() for count in column.categories]
+        return Summands((0,), sites.presence(counts).ravel())
+
+    def consenting(self, answer: Summands) -> Summands:
+        return Summands(answer.wide, sites.consenting(answer.counts.reshape(2, -1)).ravel())
+
+    def of_few_sites(self, table: TableSpec, total: Summands, minimum: int) -> dict[str, list[bool]]:
+        """For each category that has such values, which of its values must not be shown alone."""
+        few = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
+        found = {column.name: list(islice(few, len(column.values or ()))) for column in table.columns}
+        return {name: each for name, each in found.items() if any(each)}
 
 
 class Moments(_Question):
@@ -258,7 +286,7 @@ class Ranges(_Question):
 
 
 Question: TypeAlias = Annotated[
-    Presence | Moments | Histograms | Ranges | PrivateSize | PrivateMeans | PrivateDeviations,
+    Presence | ValuePresence | Moments | Histograms | Ranges | PrivateSize | PrivateMeans | PrivateDeviations,
     Field(discriminator="kind"),
 ]
 

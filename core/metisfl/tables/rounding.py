@@ -8,7 +8,6 @@ from decimal import Decimal
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.tables.quantiles import Shared
 from metisfl.tables.questions import ColumnTotals
 
 _FREE_VALUES = 4
@@ -37,16 +36,25 @@ def hiding_missing(
     return _rounded(totals.mean, _usual(step)), _rounded(totals.deviation, wider) or _magnitude(totals.deviation)
 
 
-def hiding_exceptions(totals: ColumnTotals, usual: Shared, min_count: int) -> tuple[float, float]:
-    """Mean and deviation of a column in which all but a few rows have the `usual` value, such as zeros with three ones.
+def hiding_exceptions(totals: ColumnTotals, usual: float, exceptions: int, min_count: int) -> tuple[float, float]:
+    """Mean and deviation of a column in which all but a few rows are at or near the `usual` value, such as zeros with
+    three ones, or costs with one typo.
 
     They would reveal the number of exceptions, or the value of a single one. So the mean is the usual value, and the
     deviation has the magnitude that it would have with `min_count` exceptions.
     """
     assert totals.mean is not None
     assert totals.deviation
-    around_usual = math.hypot(totals.deviation, totals.mean - usual.value)
-    return usual.value, _magnitude(around_usual * math.sqrt(min_count / (totals.count - usual.count)))
+    around_usual = math.hypot(totals.deviation, totals.mean - usual)
+    return usual, _magnitude(around_usual * math.sqrt(min_count / exceptions))
+
+
+def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
+    """Mean and deviation of a column with so few values that their digits would give the rare one, or its count."""
+    assert totals.mean is not None
+    assert totals.deviation
+    step = _usual(totals.deviation / 4)
+    return _rounded(totals.mean, step), _rounded(totals.deviation, step)
 
 
 def _usual(step: float) -> Decimal:

@@ -12,11 +12,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
+from metisfl.disclosure.values import exceptions, has_rare_value
 from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.quantiles import PERCENTS, Place, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
-from metisfl.tables.rounding import hiding_exceptions, hiding_missing
+from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value
 
 _MAX_BINS = 20
 
@@ -27,12 +28,13 @@ def statistics_of(
     histograms: Histograms,
     cells: Mapping[str, NDArray[np.int64]],
     shared: Mapping[str, Mapping[int, Shared]],
+    of_few_sites: Mapping[str, Sequence[bool]] | None = None,
 ) -> StatisticsDocument:
-    """`cells`: the totals of `histograms`. `shared`: of a `QuantileSearch`."""
+    """`cells`: the totals of `histograms`. `shared`: of a `QuantileSearch`. `of_few_sites`: see `ValuePresence`."""
     columns = []
     for column in table.columns:
         name, own = column.name, totals.columns[column.name]
-        fields = _counts(column, own, table.min_count)
+        fields = _counts(column, own, table.min_count, (of_few_sites or {}).get(name))
         if name in cells and cells[name].any():
             fields |= _distribution(column, own, histograms.grids[name].edges, cells[name], shared.get(name, {}), table)
         elif own.deviation == 0:
@@ -67,8 +69,14 @@ def _distribution(
     }
     bins = _bins(edges, counts, hidden, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
+    median = places_of(edges, counts).get(50)
+    few = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
     if 50 in shared and 0 < totals.count - shared[50].count < min_count:
-        mean, deviation = hiding_exceptions(totals, shared[50], min_count)
+        mean, deviation = hiding_exceptions(totals, shared[50].value, totals.count - shared[50].count, min_count)
+    elif few and median is not None:
+        mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), few, min_count)
+    elif has_rare_value(counts, min_count):
+        mean, deviation = hiding_rare_value(totals)
     elif hidden:
         mean, deviation = hiding_missing(totals, edges, counts, len(bins), min_count)
     else:
@@ -80,7 +88,7 @@ def _bounded(value: float, column: ColumnSpec) -> float:
     return min(max(value, float(column.min or "-inf")), float(column.max or "inf"))
 
 
-def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int) -> dict[str, Any]:
+def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int, few: Sequence[bool] | None) -> dict[str, Any]:
     fields: dict[str, Any] = {"name": column.name, "learners": totals.learners}
     if not totals.count:
         return fields
@@ -88,17 +96,23 @@ def _counts(column: ColumnSpec, totals: ColumnTotals, min_count: int) -> dict[st
     if column.values is None:
         fields |= {"mean": totals.mean, "deviation": totals.deviation}
     else:
-        fields["categories"] = _categories(column.values, totals.categories, totals.missing * hides_missing, min_count)
+        missing, few = totals.missing * hides_missing, few or [False] * len(column.values)
+        fields["categories"] = _categories(column.values, totals.categories, missing, min_count, few)
     return fields if hides_missing else fields | {"count": totals.count, "missing": totals.missing}
 
 
-def _categories(values: Sequence[str], counts: Sequence[int], missing: int, min_count: int) -> list[CategoryCount]:
-    """`missing`: the number of missing values if it must be hidden, otherwise 0."""
-    merged, together = set(), missing
+def _categories(
+    values: Sequence[str], counts: Sequence[int], missing: int, min_count: int, few: Sequence[bool]
+) -> list[CategoryCount]:
+    """`missing`: the number of missing values if it must be hidden, otherwise 0. `few`: which values too few sites
+    have. They are merged with one that enough sites have."""
+    merged = {index for index, count in enumerate(counts) if count and few[index]}
+    together, lacks_sites = missing + sum(counts[index] for index in merged), bool(merged)
     for index in sorted(range(len(values)), key=counts.__getitem__):
-        if counts[index] and (counts[index] < min_count or 0 < together < min_count):
+        is_needed = counts[index] < min_count or 0 < together < min_count or lacks_sites
+        if counts[index] and index not in merged and is_needed:
             merged.add(index)
-            together += counts[index]
+            together, lacks_sites = together + counts[index], False
     single = [CategoryCount(values=[values[i]], count=counts[i]) for i in range(len(values)) if i not in merged]
     if not merged:
         return single

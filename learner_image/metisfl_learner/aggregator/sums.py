@@ -8,10 +8,11 @@ from typing import TypeVar
 from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest
+from metisfl.disclosure import sites
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec, read_table
 from metisfl.tables.private_statistics import PrivateSize
-from metisfl.tables.questions import Moments, Presence, Question, read_question
+from metisfl.tables.questions import Moments, Presence, Question, ValuePresence, read_question
 from metisfl.wire.sums import Shape, Summands
 from metisfl_learner.aggregator.group import Group, GroupError
 from metisfl_learner.aggregator.warnings import forward_warnings
@@ -82,6 +83,8 @@ class GroupStatistics(_GroupSums):
             case Presence():
                 columns = Moments().totals(self._table, self._sum(Moments())).columns
                 return asked.of(column.count for column in columns.values())
+            case ValuePresence():
+                return asked.of(Moments().totals(self._table, self._sum(Moments())))
             case Moments():
                 return asked.part_of(self._table, self._sum(Moments()))
         return self._sum(asked)
@@ -107,7 +110,7 @@ class GroupAnalyses(_GroupSums):
     def answer(self, question: str) -> Summands:
         if isinstance(asked := read_asked(question), Census):
             return self._census.as_one_site(self._group_census())
-        return self._total(question, asked.shape)
+        return asked.with_sites(self._total(question, asked.shape), sites.as_one_site)
 
     def _group_census(self) -> Summands:
         if self._counted is None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 
 from metisfl.analyses.sums import Sizes, Step, read_asked
+from metisfl.disclosure.sites import consenting
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.studies import read_analyses
@@ -78,6 +79,8 @@ class AnalysesGate:
             sizes, least = Sizes.of(answer), self.policy.min_examples
             if sizes.rows < least or 0 < sizes.used < least:
                 raise PolicyError("minExamples", f"an analysis needs at least {least} rows that it can use")
+            if self.policy.show_own_sums and isinstance(asked := read_asked(question), Step):
+                return asked.with_sites(answer, consenting)
         return answer
 
 

@@ -10,7 +10,7 @@ from metisfl.logs import ContextLogger
 from metisfl.sites.policy import PolicySpec
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import MAX_STEPS
-from metisfl.tables.questions import Moments, Presence, Ranges, read_question
+from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, read_question
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.pending_warnings import PendingWarnings
@@ -104,6 +104,8 @@ class StatisticsGate:
         if isinstance(asked, PrivateQuestion) and not self.is_aggregator:
             assert self.budgets is not None
             return NoisyAnswers(self.terms, self.budgets, self.ledger).statistics(asked, answer)
+        if isinstance(asked, ValuePresence) and self.rules is not None and self.rules.spec.show_own_sums:
+            return asked.consenting(answer)
         if isinstance(asked, Moments):
             self._warn_of_constant_columns(asked, answer)
         return answer

@@ -17,6 +17,7 @@ import pandas as pd
 import pytest
 from click.testing import CliRunner
 
+from metisfl.analyses.sums import CensusOf
 from metisfl.archive import unpack
 from metisfl.cli.main import main
 from metisfl.extensions import Analysis, Question
@@ -242,6 +243,21 @@ async def test_masks_are_not_undone_by_columns_that_single_out_sites(tmp_path, o
     assert len(opened) == 1
 
 
+@pytest.mark.parametrize("first_site", ["objects", "consents", "is earlier"])
+async def test_a_group_of_one_site_is_only_shown_with_its_consent_or_a_warning(tmp_path, monkeypatch, first_site):
+    if first_site == "is earlier":
+        monkeypatch.setattr(CensusOf, "knows_rules", staticmethod(lambda *_: False))
+    tables = [frame(0), *(frame(number).assign(ill=0) for number in (1, 2))]
+    gates = [policy(tmp_path / "gate", analyses=["Table"], showOwnSums=first_site == "consents"), None, None]
+    spec = study({"name": "baseline", "type": "Table", "by": "ill", "columns": ["age"]}, **MASKS)
+    async with federation_of(tmp_path, 3, spec) as (start, api):
+        await asyncio.gather(*(start(number, tables[number], gate=gates[number]) for number in range(3)))
+        result = (await get(api, "analyses"))["baseline"]
+    expected = {"objects": ["FewSites"], "consents": [], "is earlier": ["DisclosureNotChecked"]}[first_site]
+    assert [problem["reason"] for problem in result["problems"]] == expected
+    assert result["groups"][1]["rows"] == (None if first_site == "objects" else tables[0].ill.sum())
+
+
 async def test_earlier_learners_and_policies_without_analyses_are_refused_by_name(tmp_path):
     earlier = set(pb.Capability.values()) - {pb.CAPABILITY_ANALYSES}
     async with federation_of(tmp_path, 1, study()) as (start, api):
@@ -305,6 +321,17 @@ async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp
         await asyncio.gather(*tasks)
         assert_spread((await get(root, "/v1/analyses"))["dose"], range(3))
     assert [entry["examples"] for entry in entries(tmp_path / "gate", "analysis")] == [900] * 3
+
+
+async def test_a_model_is_reviewed_and_fitted_through_an_aggregator(tmp_path):
+    sites = [site(tmp_path, number) for number in range(3)]
+    model = {"name": "fit", "type": "Glm", "family": "Gaussian", "outcome": "dose", "terms": ["age"]}
+    async with running(tmp_path, sites[:2], sites[2], **study(model)) as (root, _, tasks):
+        await asyncio.gather(*tasks)
+        result = (await get(root, "/v1/analyses"))["fit"]
+    rows = pd.concat(map(frame, range(3))).dropna()
+    assert [problem["reason"] for problem in result["problems"]] == ["RowsLeftOut"]
+    assert result["terms"][1]["estimate"] == pytest.approx(np.polyfit(rows.age, rows.dose, 1)[0])
 
 
 @pytest.mark.parametrize(

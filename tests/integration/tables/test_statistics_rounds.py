@@ -22,7 +22,7 @@ from metisfl.secure_aggregation.identities import Identities
 from metisfl.secure_aggregation.roster import Announcement
 from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
-from metisfl.tables.questions import Moments, Presence
+from metisfl.tables.questions import Moments, Presence, ValuePresence
 from metisfl.wire.sums import Summands
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
@@ -329,7 +329,9 @@ async def test_a_column_of_fewer_than_min_contributors_sites_is_not_added_up(tmp
         (age, dose, _), status = (await get("statistics"))["columns"], await get("federation")
     assert age["mean"] == pytest.approx(pd.concat(frames)["age"].mean())
     assert dose["mean"] == (pytest.approx(pd.concat(frames)["dose"].mean()) if having == 3 else None)
-    assert [warning["reason"] for warning in status["warnings"]] == ["ValuesWithheld"]
+    assert [warning["reason"] for warning in status["warnings"]] == ["DisclosureNotChecked"] * earlier + [
+        "ValuesWithheld"
+    ]
     if not earlier:
         assert any(opened[1].wide[3:]) == (having == 3), "the controller has seen the sums of dose"
 
@@ -391,10 +393,24 @@ async def test_a_constant_column_is_reported_and_shared_values_are_exact_quantil
     frames = [frame(0), frame(1).assign(dose=0.7, ill=1), frame(2).assign(dose=lambda rows: rows["dose"] * 1e3)]
     async with federation_of(tmp_path, 3, **spec) as (start, get):
         await asyncio.gather(*(start(number, reading(each), share_errors=True) for number, each in enumerate(frames)))
-        document, (warning,) = await get("statistics"), (await get("federation"))["warnings"]
+        document, warnings = await get("statistics"), (await get("federation"))["warnings"]
+    (warning,) = (each for each in warnings if each["reason"] != "ValuesMerged")
+    assert len(warnings) == 1 + bool(spec)
     assert document["columns"][1]["quantiles"]["25"] == 0.7
     assert (warning["reason"], warning["learner"]) == ("ColumnConstant", "site-1")
     assert f": 'dose', {'a category' if spec else repr('ill')};" in warning["message"]
+
+
+@pytest.mark.parametrize("consents", [False, True])
+async def test_a_value_of_one_site_is_merged_unless_the_site_consents(tmp_path, consents):
+    frames = [frame(0), frame(1).assign(ill=0), frame(2).assign(ill=0)]
+    gates = [policy(tmp_path / "site", showOwnSums=consents, secureAggregation={}), Gate(), Gate()]
+    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, reading(frames[number]), gate=gates[number]) for number in range(3)))
+        document, warnings = await get("statistics"), (await get("federation"))["warnings"]
+    values = [each["values"] for each in document["columns"][2]["categories"]]
+    assert values == ([["0"], ["1"]] if consents else [["0", "1"]])
+    assert ("ValuesMerged" in [each["reason"] for each in warnings]) != consents
 
 
 async def test_warnings_from_reading_arrive_although_nothing_is_trained(tmp_path):
@@ -421,6 +437,7 @@ def test_an_aggregator_is_one_site_for_the_contributors_of_a_column():
     )
     contribution = GroupStatistics(group, table)
     assert contribution.answer(Presence().to_json()).counts.tolist() == [1, 0, 1]
+    assert contribution.answer(ValuePresence().to_json()).counts.tolist() == [1, 0, 1, 0]
     totals = Moments().totals(table, contribution.answer(Moments(contributors={"ill": 3}).to_json()))
     assert [(each.count, each.mean) for each in totals.columns.values()] == [(0, None), (0, None), (60, None)]
     assert [(each.reason, each.member) for each in group.context.warnings.latest] == [("ColumnConstant", "ward-0")]

@@ -4,7 +4,10 @@ import numpy as np
 import pandas as pd
 
 from metisfl.analyses.building import build_analysis
+from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.interface import Question, Rows
+from metisfl.disclosure.sites import PREFIX
+from metisfl.disclosure.sites import consenting as with_consent
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 
@@ -33,21 +36,23 @@ def analysis_of(frame, min_count=11, masked=True, **entry):
     return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked)
 
 
-def run(frame, min_count=11, masked=True, restarts=False, log=None, **entry):
+def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), **entry):
     """The column `site` divides the rows. `restarts`: all objects and caches are new in each step. `log`: a list that
-    gets each question with its totals."""
+    gets each question with its totals. `min_sites`: as in `Course`. `consenting`: indices of sites."""
     analysis = analysis_of(frame, min_count, masked, **entry)
     parts = [part for _, part in frame.groupby("site")] if "site" in frame else [frame]
     sites = [rows_of(part, analysis.columns) for part in parts]
     for site in sites:
         analysis.check(site, min_count)
-    question = analysis.first()
+    question = analysis.first().replace(**{} if min_sites is None else {MIN_SITES: min_sites})
     while isinstance(question, Question):
         if restarts:
             analysis = analysis_of(frame, min_count, masked, **entry)
             for site in sites:
                 site.cache.clear()
         answers = [analysis.contribute(each, question) for each in (Rows.empty(analysis.columns), *sites)]
+        for answer in (answers[1 + index] for index in consenting):
+            answer.update({name: with_consent(part) for name, part in answer.items() if name.startswith(PREFIX)})
         totals = {name: _total([np.asarray(answer[name]) for answer in answers]) for name in answers[0]}
         if log is not None:
             log.append((question, totals))

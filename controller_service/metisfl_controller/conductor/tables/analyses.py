@@ -7,6 +7,7 @@ from collections.abc import Set
 from functools import partial
 from time import monotonic
 
+from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.course import Course
 from metisfl.analyses.interface import AnalysisError
 from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
@@ -80,7 +81,9 @@ class Analyses(SumsHost[Asked]):
 
     async def _group_total(self, question: Asked) -> Summands:
         async with self._summing:
-            return await (self._take_census() if isinstance(question, Census) else self._total(question))
+            if isinstance(question, Census):
+                return CensusOf.of_group(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
+            return await self._total(question)
 
     async def _run(self) -> None:
         """An analysis that fails does not keep the later ones from running, unless a contributor is missing."""
@@ -105,9 +108,9 @@ class Analyses(SumsHost[Asked]):
 
     async def _analyse(self, position: int, entry: AnalysisSpec) -> None:
         write = partial(self._stored.write, position, entry.name)
-        await self._take_census()
-        began = monotonic()
-        course = await asyncio.to_thread(Course, entry, self._table, masked=self._masked)
+        knows_rules = CensusOf.knows_rules(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
+        began, min_sites = monotonic(), (self._plan().min_contributors or 1) if knows_rules else None
+        course = await asyncio.to_thread(Course, entry, self._table, masked=self._masked, min_sites=min_sites)
         stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
         step = Step.model_validate_json(stored) if stored else await asyncio.to_thread(course.first)
         while True:
@@ -137,7 +140,10 @@ class Analyses(SumsHost[Asked]):
         census, self._step = await self._take_census(), step
         contributors = self.rounds.sums[_CENSUS].contributors
         if (minimum := self._plan().min_contributors) is not None:
-            least = self._census.contributors(census, self._entries[step.analysis], minimum)
+            entry = self._entries[step.analysis]
+            # An aggregator's parent counts the whole group as one site.
+            judged = entry.entrypoint is None and MIN_SITES in step.arrays and not self._plan().on_request
+            least = self._census.contributors(census, entry, minimum, judged=judged)
             step = step.model_copy(update={"contributors": least or len(contributors)})
         text = step.to_json()
         try:

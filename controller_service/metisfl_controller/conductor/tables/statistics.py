@@ -15,7 +15,7 @@ from metisfl.spec.table import StatisticsMode, TableSpec
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
-from metisfl.tables.questions import Histograms, Moments, Presence, Question
+from metisfl.tables.questions import Histograms, Moments, Presence, Question, ValuePresence
 from metisfl.tables.statistics import statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
@@ -107,6 +107,7 @@ class Statistics(SumsHost[Question]):
             totals = Moments().totals(table, await self._total(Moments()))
             # Learners of release 0.2 add their values to every column.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
+            few = await self._values_of_few_sites()
             histograms = Histograms.after(totals)
             cells = histograms.totals(await self._total(histograms)) if histograms.grids else {}
             search = QuantileSearch.after(histograms, cells, table.min_count)
@@ -115,7 +116,30 @@ class Statistics(SumsHost[Question]):
         except SumError as error:
             self._fail(error)
         else:
-            await self.commit(statistics_of(table, totals, histograms, cells, search.shared))
+            await self.commit(statistics_of(table, totals, histograms, cells, search.shared, few))
+
+    async def _values_of_few_sites(self) -> dict[str, list[bool]]:
+        """With masks: the values of categories that must be merged with others. Raises SumError."""
+        minimum, question, presence = self._plan().min_contributors, ValuePresence(), Presence()
+        if not minimum or all(column.is_number for column in self.table.columns):
+            return {}
+        stored = self.rounds.sums.get(presence.to_json())
+        total = stored and stored.total and Summands.from_bytes(stored.total, presence.shape(self.table))
+        if not stored or not isinstance(total, Summands) or total.wide[0] != len(stored.contributors):
+            self._committed.warnings.add(
+                WarningReason.DISCLOSURE_NOT_CHECKED,
+                "a learner has release 0.3.0 or earlier, so the statistics may show the count of a value that fewer "
+                f"than minContributors ({minimum}) sites have; review them, or upgrade all sites",
+            )
+            return {}
+        if few := question.of_few_sites(self.table, await self._total(question), minimum):
+            self._committed.warnings.add(
+                WarningReason.VALUES_MERGED,
+                f"fewer than minContributors ({minimum}) sites have some values of "
+                f"{listed([repr(name) for name in few])}, so the statistics merge these with others; these sites can "
+                "consent with showOwnSums in their policies",
+            )
+        return few
 
     async def _total(self, question: Question) -> Summands:
         """With masks, columns that too few learners have are left out. Raises SumError."""

@@ -11,13 +11,25 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses.built_in import BuiltIn, Floats, code_counts, named, power_sums, rough_scale
+from metisfl.analyses.built_in import (
+    MIN_SITES,
+    BuiltIn,
+    Floats,
+    code_counts,
+    counts_sites,
+    listed,
+    named,
+    power_sums,
+    presence,
+    rough_scale,
+)
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.trees import bins
 from metisfl.analyses.trees.export import xgboost_model
 from metisfl.analyses.trees.forest import Forest
 from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, Loss
 from metisfl.api.analyses import Problem, ProblemReason, TreesResult
+from metisfl.disclosure import values as rules
 from metisfl.metrics import roc
 from metisfl.spec.analyses import Family, tree_bins
 
@@ -52,9 +64,6 @@ class BoostedTrees(BuiltIn):
     def most_cuts(self) -> int:
         return tree_bins(len(self.features), self.spec.depth) - 2
 
-    def first(self) -> Question:
-        return Question()
-
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         if not self.masked:
@@ -63,32 +72,43 @@ class BoostedTrees(BuiltIn):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         if "grids" not in question:
             return self._counts(rows) | self._describe(rows)
+        if "sides" in question:
+            return self._sides(rows, question)
         if "cuts" not in question:
             training = ~self._held_out(rows)
             counts = [np.bincount(cells[training], minlength=bins.EDGES + 2) for cells in self._cells(rows, question)]
-            return {"cells": np.array(counts)[:, :-1]}
+            return {
+                "cells": np.array(counts)[:, :-1],
+                **(self._spread(rows, question) if MIN_SITES in question else {}),
+            }
         forest, level = self._forest(question), int(question.checked("level", (), 0, self.spec.depth))
         is_grown = level == self.spec.depth
         loss, (descent, targets) = _loss(question), self._descent(rows, question, held_out=is_grown)
         if is_grown:
-            return self._counts(rows) | _metric_sums(descent.scores(forest), targets, loss.is_logistic)
+            metrics = _metric_sums(descent.scores(forest), targets, loss.is_logistic)
+            return self._counts(rows) | metrics | presence(question, held_out=len(targets))
         return loss.to_counts(descent.histograms(forest, level, loss, targets))
 
     def step(self, question: Question, totals: Arrays) -> Question | TreesResult:
         if "grids" not in question:
-            return self._begin(totals)
+            return self._begin(question, totals)
+        if "sides" in question:
+            return self._with_cuts_of_many_sites(question, totals)
         if "cuts" not in question:
+            if MIN_SITES in question and (problem := self._shows_outcomes(question, totals)) is not None:
+                return self._result(totals, [problem])
             cuts = [
                 bins.choose_cuts(counts, bins.grid(*each), self.most_cuts, self.table.min_count)
                 for counts, each in zip(totals["cells"], question["grids"], strict=True)
             ]
-            return question.replace(cuts=bins.padded(cuts), level=0, **Forest.empty(self.spec.depth).arrays)
+            sides = {"sides": 1} if counts_sites(question) else {}
+            return question.replace(cuts=bins.padded(cuts), level=0, **Forest.empty(self.spec.depth).arrays, **sides)
         forest, level = self._forest(question), int(question["level"])
         if level == self.spec.depth:
             return self._finish(question, forest, totals)
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
         rate, min_count = float(self.spec.learning_rate or 0.3), self.table.min_count
-        forest.grow(level, histograms, rate, min_count, hides_events=bool(question["binary"]) and min_count > 1)
+        forest.grow(level, histograms, rate, min_count)
         if level + 1 < self.spec.depth and len(forest.open_nodes(level + 1)):
             return question.replace(level=level + 1, **forest.arrays)
         if len(forest) < self.trees:
@@ -122,7 +142,54 @@ class BoostedTrees(BuiltIn):
             moments.append(power_sums(values))
         return {"counts": np.array(counts), "moments": np.array(moments)}
 
-    def _begin(self, totals: Arrays) -> Question | TreesResult:
+    def _spread(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """The histogram of the training rows' outcome. For each of its cells, whether the site has other values."""
+        mean, scale = question.checked("outcome", (2,), -1e25, 1e25).tolist()
+        values = (self._targets(rows)[~self._held_out(rows)] - mean) / max(scale, 1e-30)
+        cells = rules.histogram(values)
+        sites = presence(question, others=cells < len(values))
+        return self._counts(rows) | sites | {"outcomes": cells, "powers": power_sums(values)}
+
+    def _shows_outcomes(self, question: Question, totals: Arrays) -> Problem | None:
+        cells, min_count = totals["outcomes"], self.table.min_count
+        if rules.exceptions(cells, rules.squares_of(cells.sum(), totals["powers"]), min_count):
+            message = (
+                f"fewer than {min_count} training rows make up nearly all of the variance of '{self.outcome}', so no "
+                "trees were grown: they would show these values; correct or transform extreme values"
+            )
+            return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.outcome])
+        if self.of_few_sites(question, totals, "others").any():
+            return self.few_sites(question, "no trees were grown", f"some values of '{self.outcome}'", [self.outcome])
+        return None
+
+    def _sides(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Whether the site has training rows below and above each cut."""
+        cuts, training = self._cuts(question), ~self._held_out(rows)
+        sides = np.zeros((2, *cuts.shape), np.bool_)
+        for index, cells in enumerate(self._cells(rows, question)):
+            if len(present := cells[training & (cells <= bins.EDGES)]):
+                sides[:, index] = present.min() <= cuts[index], present.max() > cuts[index]
+        return presence(question, sides=sides)
+
+    def _with_cuts_of_many_sites(self, question: Question, totals: Arrays) -> Question:
+        """A category loses all its features with one, because the rows of that one are those of no other."""
+        cuts = question["cuts"]
+        few = self.of_few_sites(question, totals, "sides").any(axis=0) & (cuts < bins.EDGES)
+        ends = np.cumsum([len(column.values or "1") for column in self.variables])
+        unused = []
+        for column, own, own_cuts in zip(self.variables, np.split(few, ends), np.split(cuts, ends), strict=False):
+            if not column.is_number:
+                own |= own.any()
+            unused.append(own.any() and (own | (own_cuts == bins.EDGES)).all())
+        kept = [each[~dropped & (each < bins.EDGES)].tolist() for each, dropped in zip(cuts, few, strict=True)]
+        others = {name: each for name, each in question.items() if name != "sides"}
+        return Question(**others).replace(cuts=bins.padded(kept), unused=unused)
+
+    def _cuts(self, question: Question) -> NDArray[np.int16]:
+        width = min(max((0, *np.shape(question.get("cuts", ()))[1:])), self.most_cuts)
+        return question.checked("cuts", (len(self.features), width), 0, bins.EDGES)
+
+    def _begin(self, question: Question, totals: Arrays) -> Question | TreesResult:
         rows, codes, min_count = int(totals["training"]), totals["counts"][0, 1:], self.table.min_count
         if rows < 2 * min_count:
             return self._result(totals, [self.too_few_rows(2 * min_count)])
@@ -141,7 +208,7 @@ class BoostedTrees(BuiltIn):
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
         outcome = (mean, 1.0 if is_logistic else grids[0][1])
-        return Question(
+        return question.replace(
             grids=grids[1:], binary=is_binary, logistic=is_logistic, outcome=outcome, rounding=(bound, unit)
         )
 
@@ -160,8 +227,8 @@ class BoostedTrees(BuiltIn):
         """The training rows or the held-out rows, with their targets."""
         key = [held_out, *(np.asarray(question.get(name, 0)).tobytes() for name in _SETTING)]
         if rows.cache.get("setting") != key:
-            width = min(max((0, *question["cuts"].shape[1:])), self.most_cuts)
-            cuts = question.checked("cuts", (len(self.features), width), 0, bins.EDGES)
+            cuts = self._cuts(question)
+            width = cuts.shape[1]
             chosen = np.flatnonzero(self._held_out(rows) == held_out)
             pairs = zip(self._cells(rows, question), cuts, strict=True)
             binned = np.array([bins.bins_of(cells.take(chosen), each) for cells, each in pairs])
@@ -188,7 +255,11 @@ class BoostedTrees(BuiltIn):
         if min(groups) < self.table.min_count:
             message = f"no metrics: fewer than {self.table.min_count} rows{' of an outcome' * is_logistic} are held out"
             problems.append(Problem(reason=ProblemReason.NO_HELD_OUT_ROWS, message=message))
+        elif self.of_few_sites(question, totals, "held_out"):
+            problems.append(self.few_sites(question, "no metrics", "held-out rows"))
         metrics = {} if problems else _metrics(totals, is_logistic, scale)
+        if names := [self.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]:
+            problems.append(self.few_sites(question, f"the trees do not use {listed(names)}", "some values", names))
         if not is_split.any():
             message = "no split improves the fit and leaves enough rows on both sides, so all predictions are equal"
             problems.append(Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message))

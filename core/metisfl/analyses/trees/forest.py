@@ -71,13 +71,14 @@ class Forest:
         nodes = np.arange((1 << level) - 1, (2 << level) - 1)
         return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
 
-    def grow(self, level: int, histograms: Floats, rate: float, min_count: int, *, hides_events: bool) -> None:
+    def grow(self, level: int, histograms: Floats, rate: float, min_count: int) -> None:
         """Split the open nodes where that gains most and leaves `min_count` rows on each side.
 
-        `histograms`: rows, gradients and Hessians, of shape (3, open nodes, features, bins). `hides_events`: round
-        values and gains, from which the number of events in a node would otherwise follow.
+        `histograms`: rows, gradients and Hessians, of shape (3, open nodes, features, bins). Unless `min_count`
+        is 1, values and gains are rounded. Exact ones would give the sum of each node, and nodes of different trees
+        can differ by a single row.
         """
-        set_node = partial(self._set, rate=rate, min_count=min_count, hides_events=hides_events)
+        set_node = partial(self._set, rate=rate, min_count=min_count)
         for node, histogram in zip(self.open_nodes(level), histograms.swapaxes(0, 1), strict=True):
             whole, missing = histogram[:, 0].sum(axis=1), histogram[:, None, :, -1:]
             if not level:
@@ -93,14 +94,14 @@ class Forest:
             best = np.unravel_index(gains.argmax(), gains.shape)
             if gains[best] > _MIN_GAIN:
                 self.missing_left[-1, node], self.feature[-1, node], self.last_left[-1, node] = best
-                self.gain[-1, node] = float(f"{gains[best]:.{1 if hides_events else 3}g}")
+                self.gain[-1, node] = float(f"{gains[best]:.{1 if min_count > 1 else 3}g}")
                 set_node(2 * node + 1, left[:, *best])
                 set_node(2 * node + 2, right[:, *best])
 
-    def _set(self, node: int, sums: Floats, rate: float, min_count: int, hides_events: bool) -> None:
+    def _set(self, node: int, sums: Floats, rate: float, min_count: int) -> None:
         rows, gradient, hessian = sums
         cover = self.cover[-1, node] = hessian / rows * min_count * round(rows / min_count)
-        if hides_events:
+        if min_count > 1:
             # The step is the sum's standard deviation, so rounding adds only a twelfth to its variance.
             step = math.sqrt(cover + _PENALTY)
             gradient, hessian = step * round(gradient / step), cover

@@ -7,19 +7,21 @@ export class ConfusionSection {
   static fields = ["federation"];
 
   update({ federation }) {
-    const matrices = federation.confusionMatrices ?? [], shown = JSON.stringify(matrices);
+    const matrices = [...federation.confusionMatrices ?? [], ...federation.partialConfusionMatrices ?? []];
+    const shown = JSON.stringify(matrices);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#confusion"), matrices.length > 0);
     find("#confusion div").replaceChildren(...matrices.flatMap(({ version, source, counts, error }) => {
       const noise = error ? ` With noise: each count is ± ${Math.round(error)}.` : "";
-      const caption = `Version ${version} on the held-out examples of all ${source.toLowerCase()}.${noise}`, table = new Table(caption);
+      const hidden = counts.flat().includes(null) ? " A dash hides a count below minCount, or one that would reveal it." : "";
+      const caption = `Version ${version} on the held-out examples of all ${source.toLowerCase()}.${noise}${hidden}`, table = new Table(caption);
       table.update([
         { title: "class", cell: (actual) => actual },
         ...counts.map((_, predicted) => ({
           title: `predicted ${predicted}`,
           number: true,
-          cell: (actual) => ({ text: counts[actual][predicted], kind: actual === predicted ? "correct" : "" }),
+          cell: (actual) => ({ text: counts[actual][predicted] ?? "–", kind: actual === predicted ? "correct" : "" }),
         })),
       ], [...counts.keys()], (actual) => actual);
       return [element("p", { class: "soft" }, caption), table.node];

@@ -1,0 +1,94 @@
+"""The sums that decide whether a regression may be fitted: the steps of `metisfl.disclosure.span`, and under masks the
+sites behind each combination of columns. They come before the fit, because sites see its coefficients.
+
+The question's `review` is the number of the step. A design has the shape (columns, rows), and begins with a constant.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from metisfl.analyses.built_in import Floats, symmetric, triangle
+from metisfl.analyses.interface import Arrays, Question
+from metisfl.disclosure import sites, span
+
+_GRAM, _LEVERAGES, _PROBES = range(3)
+_SITES = _PROBES + span.MAX_STEPS
+_DIRECTIONS = f"{sites.PREFIX}directions"
+
+START = {"review": _GRAM}
+STATE = ("review", "basis", "sizes", "rows", "suspects")
+"""The arrays of a question that belong to the review."""
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A combination of `columns`, a mask of the design's, that a few rows or a few sites make up."""
+
+    columns: NDArray[np.bool_]
+    of_sites: bool
+
+
+def contribute(design: Floats, question: Question, min_count: int, *, stratified: bool = False) -> dict[str, ArrayLike]:
+    """`stratified`: the model only compares the rows of a site with each other."""
+    step = int(question.checked("review", (), 0, _SITES))
+    if step == _GRAM:
+        return {"gram": triangle(design @ design.T)}
+    z = _matrix(question, "basis", len(design), len(design)) @ design
+    if step == _SITES:
+        return {_DIRECTIONS: sites.directions(z - z.mean(axis=1, keepdims=True) if stratified and z.size else z)}
+    gram = {"gram": triangle(z @ z.T)}
+    if step == _LEVERAGES:
+        return {**gram, "leverages": triangle(span.leverage_gram(z))}
+    suspects = _matrix(question, "suspects", span.MAX_SUSPECTS, len(z))
+    return {**gram, **span.probe(z, suspects, int(question.checked("rows", (), 1)), min_count)}
+
+
+def counts_sites(question: Question) -> bool:
+    return int(question["review"]) == _SITES
+
+
+def advance(question: Question, totals: Arrays, min_count: int, min_sites: int) -> Question | Finding | None:
+    """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`."""
+    step, rows = int(question["review"]), int(totals["rows"])
+    if step == _SITES:
+        direction = sites.direction_of_few(totals[_DIRECTIONS], min_sites)
+        return None if direction is None else _finding(question, direction, of_sites=True)
+    gram = symmetric(totals["gram"])
+    if step == _GRAM:
+        variances = np.maximum(gram.diagonal() / rows - (gram[0] / rows) ** 2, 1e-300)
+        state = {"basis": span.basis_of(gram, rows), "sizes": 2.0 ** np.round(np.log2(variances) / 2), "rows": rows}
+        return question.replace(review=_LEVERAGES if min_count > 1 else _SITES, **state)
+    if step == _LEVERAGES:
+        suspects = span.suspects(gram, symmetric(totals["leverages"]), rows, min_count)
+    elif (found := span.of_few_rows(totals["cells"], totals["powers"], min_count)).any():
+        return _finding(question, question["suspects"][found.argmax()], of_sites=False)
+    else:
+        suspects = span.moved(question["suspects"], totals["pulls"], gram, rows, min_count)
+    if len(suspects) and step + 1 < _SITES:
+        return question.replace(review=step + 1, suspects=suspects)
+    # Sites come last, because a few rows are also at a few sites, and no consent would help.
+    return question.replace(review=_SITES) if min_sites > 1 else None
+
+
+def of_own_rows(design: Floats, min_count: int) -> Finding | None:
+    """The whole review at one site. If no site has a finding, all their rows together have none."""
+    found: Question | Finding | None = Question(**START)
+    while isinstance(found, Question):
+        sums: dict[str, Any] = contribute(design, found, min_count)
+        found = advance(found, sums | {"rows": design.shape[1]}, min_count, 1)
+    return found
+
+
+def _finding(question: Question, direction: Floats, *, of_sites: bool) -> Finding:
+    weights = np.abs(direction @ question["basis"]) * question["sizes"]
+    return Finding(weights >= 0.2 * weights[1:].max(), of_sites)
+
+
+def _matrix(question: Question, name: str, most: int, width: int) -> Floats:
+    height = min(max((1, *np.shape(question.get(name, ()))[:1])), most)
+    return question.checked(name, (height, width)).astype(np.float64)

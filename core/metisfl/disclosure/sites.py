@@ -1,0 +1,75 @@
+"""Whether a sum rests on too few sites. Masks do not hide a site to whose sums the others add zeros.
+
+Sites count themselves in parts of their answers whose names begin with PREFIX. Such a part has two halves along its
+first axis: one for all sites, and one for those that have not consented to their own sums being shown.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Any, TypeAlias
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+_Floats: TypeAlias = NDArray[np.float64]
+
+PREFIX = "sites:"
+
+_NOTHING = 1e-6
+"""The mean square of a site's rows in a direction in which all rows have about 1."""
+
+
+def presence(counts: ArrayLike) -> NDArray[np.int64]:
+    """A site's part: whether it adds to each of these sums."""
+    return np.array([np.greater(counts, 0)] * 2, np.int64)
+
+
+def are_few(total: NDArray[np.int64], minimum: int) -> NDArray[np.bool_]:
+    """Which sums must be withheld, from the total of `presence`."""
+    return np.asarray((total[0] < minimum) & (total[1] > 0))
+
+
+def directions(rows: _Floats) -> _Floats:
+    """A site's part for a model: the projector onto the combinations of columns that are not 0 in all of its rows.
+    `rows`: shape (columns, rows), in a basis in which the columns of all sites' rows are about orthonormal."""
+    return np.array([_projector(rows @ rows.T / max(rows.shape[1], 1))] * 2)
+
+
+def direction_of_few(total: _Floats, minimum: int) -> _Floats | None:
+    """A combination of columns that fewer than `minimum` sites have, from the total of `directions`; None if there is
+    none. For a unit vector v, each site adds at most 1 to vᵀ·total·v, and nothing if the combination is 0 there."""
+    objecting = _whole(total[1])
+    sizes, vectors = np.linalg.eigh(objecting)
+    guarded, free = vectors[:, sizes > _NOTHING], vectors[:, sizes <= _NOTHING]
+    # A reader may subtract any combination that only consenting sites have, so these count with what is then left.
+    others = _whole(total[0]) - objecting
+    others -= others @ free @ np.linalg.solve(free.T @ others @ free + 1e-9 * np.eye(free.shape[1]), free.T @ others)
+    sites, vectors = np.linalg.eigh(guarded.T @ (objecting + others) @ guarded)
+    return guarded @ vectors[:, 0] if len(sites) and sites[0] < minimum - 1 + _NOTHING else None
+
+
+def as_one_site(total: NDArray[Any]) -> NDArray[Any]:
+    """The part of an aggregator, from the total of its group."""
+    if total.dtype.kind != "f":
+        return np.asarray(np.minimum(total, 1))
+    return np.array([_projector(_whole(half)) for half in total])
+
+
+def consenting(part: NDArray[Any]) -> NDArray[Any]:
+    """The part of a site that consents."""
+    return np.array([part[0], np.zeros_like(part[0])])
+
+
+def _projector(gram: _Floats) -> _Floats:
+    """Its upper triangle."""
+    sizes, vectors = np.linalg.eigh(gram)
+    spanned = vectors[:, sizes > _NOTHING]
+    return np.asarray((spanned @ spanned.T)[np.triu_indices(len(gram))])
+
+
+def _whole(half: _Floats) -> _Floats:
+    size = math.isqrt(2 * len(half))
+    matrix, upper = np.zeros((size, size)), np.triu_indices(size)
+    matrix[upper] = matrix[upper[::-1]] = half
+    return matrix

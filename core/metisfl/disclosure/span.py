@@ -1,0 +1,106 @@
+"""Searches the combinations of a model's columns for one that a few rows make up.
+
+A fit determines Σ vᵢ·yᵢ for each combination v of its columns. If v is nearly 0 outside of a few rows, that is their
+outcome: a small cell of a saturated model, a column that is constant but for a few rows, or an extreme value.
+
+For a unit vector v on m rows, Σ hᵢ·vᵢ² ≥ Σ vᵢ⁴ ≥ 1 / m, where h is the leverage. So only eigenvectors of Σ hᵢ·zᵢ·zᵢᵀ
+with a large eigenvalue are suspect, and most models have none. A power iteration moves each suspect towards the rows
+that dominate it, and `values.exceptions` judges it. A finding is therefore certain; a sparse cell of an additive model
+is none.
+
+Sites see the basis and the suspects, so both have few digits. Rows `z` have the shape (columns, rows), and are in that
+basis.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.disclosure import values
+
+_Floats: TypeAlias = NDArray[np.float64]
+
+MAX_SUSPECTS = 64
+MAX_STEPS = 6
+"""Of the power iteration, which converges with the third power."""
+
+_COLLINEAR = 1e-11
+"""Below the limit of a fit, so that each term that has an estimate is searched."""
+
+
+def basis_of(gram: _Floats, rows: int) -> _Floats:
+    """Shape (rank, columns): combinations that are about uncorrelated, with a mean square near 1. This is the method of
+    Gram and Schmidt with rounded coefficients, because exact ones would give the counts of a cross table."""
+    gram, basis = gram / rows, np.zeros((0, len(gram)))
+    step = _power_of_two(0.25 / math.sqrt(len(gram)))
+    for index, column in enumerate(np.eye(len(gram))):
+        shares = np.linalg.solve(basis @ gram @ basis.T, basis @ gram[index])
+        rest = column - shares @ basis
+        if (square := rest @ gram @ rest) > _COLLINEAR * gram[index, index]:
+            scale = 2.0 ** (round(4 * math.log2(square)) / 8)
+            basis = np.vstack([basis, column / scale - _rounded(shares / scale, step) @ basis])
+    return basis
+
+
+def leverage_gram(z: _Floats) -> _Floats:
+    """A site's part of Σ hᵢ·zᵢ·zᵢᵀ, times the number of all rows."""
+    return np.asarray((z * np.square(z).sum(axis=0)) @ z.T)
+
+
+def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _Floats:
+    """Shape (suspects, rank). `gram`: z·zᵀ. `leverages`: the total of `leverage_gram`."""
+    root = np.linalg.inv(np.linalg.cholesky(gram))
+    sizes, vectors = np.linalg.eigh(root @ leverages @ root.T / rows)
+    found = (vectors.T @ root)[sizes > 0.6 / min_count][::-1][:MAX_SUSPECTS]
+    # Two cells of equal size can give their sum and their difference, from which the iteration would not move.
+    return _normalised(found + 0.2 * np.roll(found, 1, axis=0), gram, rows, min_count)
+
+
+def probe(z: _Floats, suspects: _Floats, rows: int, min_count: int) -> dict[str, NDArray[np.float64 | np.int64]]:
+    """A site's sums for each suspect: the histogram and the power sums of its values, and the pull of the rows that
+    dominate it. `rows`: those of all sites."""
+    cells, powers = np.zeros((len(suspects), values.CELLS), np.int64), np.zeros((len(suspects), 2))
+    pulls = np.zeros(suspects.shape)
+    for index, suspect in enumerate(suspects):
+        v = suspect @ z
+        cells[index], powers[index] = values.histogram(v), (v.sum(), v @ v)
+        pulls[index] = z @ (v * np.minimum(v * v * min_count / rows, 1))
+    return {"cells": cells, "powers": powers, "pulls": pulls}
+
+
+def of_few_rows(cells: NDArray[np.int64], powers: _Floats, min_count: int) -> NDArray[np.bool_]:
+    """Which suspects a few rows make up, from the totals of `probe`."""
+    pairs = zip(cells, powers, strict=True)
+    return np.array(
+        [values.exceptions(each, values.squares_of(each.sum(), sums), min_count) > 0 for each, sums in pairs]
+    )
+
+
+def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
+    """The suspects of the next step. Those that have come to rest, or repeat another one, are left out."""
+    following = _normalised(np.asarray(np.linalg.solve(gram, pulls.T).T, np.float64), gram, rows, min_count)
+    kept = list(suspects)
+    for each in following:
+        others = np.array(kept)
+        cosines = (others @ gram @ each) ** 2 / ((others @ gram) * others).sum(axis=1) / (each @ gram @ each)
+        if cosines.max() < 1 - 0.02 / min_count:
+            kept.append(each)
+    return np.array(kept[len(suspects) :]).reshape(-1, len(gram))
+
+
+def _normalised(vectors: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:
+    """With a mean square of 1, and only as many digits as `values.exceptions` needs."""
+    sizes = np.sqrt(((vectors @ gram) * vectors).sum(axis=1, keepdims=True) / rows)
+    return _rounded(vectors / sizes, _power_of_two(1 / (3 * math.sqrt(min_count * len(gram)))))
+
+
+def _power_of_two(most: float) -> float:
+    return float(2.0 ** math.floor(math.log2(most)))
+
+
+def _rounded(numbers: _Floats, step: float) -> _Floats:
+    return np.round(numbers / step) * step

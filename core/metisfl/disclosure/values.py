@@ -1,0 +1,77 @@
+"""Whether the mean and the deviation of a number would show a few rows. A histogram of the number tells."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.disclosure.counts import is_small
+
+_Floats: TypeAlias = NDArray[np.float64]
+_Counts: TypeAlias = NDArray[np.int64]
+
+CELLS = 128
+EDGES = np.sinh(np.linspace(-3, 3, CELLS - 1))
+"""Between the cells, in deviations from about the mean. The first and the last cell are open."""
+
+_COVER = 0.1
+"""The other rows hide m rows if their squared deviations are this share of those of one more such row."""
+
+_SOLVABLE_VALUES = 3
+"""Count, mean and deviation are three equations, which give the counts of so many values."""
+
+
+def histogram(standardised: _Floats) -> _Counts:
+    """Shape (CELLS,). `standardised`: values whose mean is near 0, and whose deviation is near 1."""
+    return np.bincount(EDGES.searchsorted(standardised, "right"), minlength=CELLS)
+
+
+def squares_of(count: float, power_sums: _Floats) -> float:
+    """The sum of the squared deviations from the mean, from Σx and Σx²."""
+    return max(float(power_sums[1] - power_sums[0] ** 2 / max(count, 1)), 0.0)
+
+
+def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats = EDGES) -> int:
+    """The least number of rows that make up nearly all of the variance; 0 if it takes `min_count` or more.
+
+    One row does so with 95 %, and ten with 99 %. Their values then follow from the mean and the deviation, as when all
+    other rows are equal. `counts`: the histogram between `edges`. `squares`: see `squares_of`, in the unit of `edges`.
+    """
+    rows = int(counts.sum())
+    most, in_open_cells = min(min_count - 1, rows // 2), int(counts[0] + counts[-1])
+    if most < max(in_open_cells, 1):
+        return 0
+    lower, upper = np.append(-np.inf, edges), np.append(edges, np.inf)
+    median, few = int(counts.cumsum().searchsorted(rows / 2)), np.arange(1, most + 1)
+    # Of any bell-shaped values, the share f that is nearest to the centre has about f³ / 2 of the variance.
+    allowed = squares * _COVER / (few + 1) * (1 - few / rows) ** 3
+    for centre in edges[max(median - 1, 0) : median + 1]:
+        # The least distance that a cell permits, so that a coarse cell errs towards withholding.
+        distances = np.maximum(np.maximum(lower - centre, centre - upper), 0) ** 2
+        order = np.argsort(-distances, kind="stable")
+        farthest = distances[order][counts[order].cumsum().searchsorted(few)]
+        others = counts @ distances - farthest.cumsum()
+        if len(found := few[(others <= allowed) & (farthest > 0) & (few >= in_open_cells)]):
+            return int(found[0])
+    return 0
+
+
+def has_rare_value(counts: _Counts, min_count: int) -> bool:
+    """Whether a number has so few values that its moments give their counts, and one of these is small."""
+    return bool(np.count_nonzero(counts) <= _SOLVABLE_VALUES and is_small(counts, min_count).any())
+
+
+def shows_few_rows(counts: _Counts, squares: float, min_count: int) -> bool:
+    """Whether the exact mean and deviation must be withheld. The arguments are those of `exceptions`."""
+    return bool(exceptions(counts, squares, min_count)) or has_rare_value(counts, min_count)
+
+
+def is_suspect(own: _Floats, min_count: int) -> bool:
+    """Whether a site's values could be part of a number that shows a few rows or a few sites. If those of no site
+    could, nobody needs to send a histogram."""
+    if len(own) < max(min_count, 2) or not (deviation := own.std()) or own.min() == own.max():
+        return bool(len(own))
+    # With a margin, because the other sites' rows raise the share of the variance that counts as nearly all.
+    return shows_few_rows(histogram((own - own.mean()) / deviation), 16.0 * len(own), min_count)

@@ -1,0 +1,247 @@
+"""Seeded studies with a planted secret, readers who solve for it from the result alone, and honest studies.
+
+`python -m tests.promises.studies` prints the share of honest studies that each rule stops.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import product
+
+import numpy as np
+import pandas as pd
+
+from tests.unit.analyses.in_memory import run
+
+WARDS = ["a", "b", "c"]
+
+
+def cohort(random, count=None, sites=None):
+    """Lopsided sites, skewed numbers, and a category with a rarer value."""
+    count, sites = count or int(random.integers(300, 900)), sites or int(random.integers(4, 7))
+    shares = 0.5 / sites + 0.5 * random.dirichlet(np.ones(sites))
+    frame = pd.DataFrame({"site": random.choice(sites, count, p=shares), "age": random.normal(60, 10, count).round()})
+    frame["marker"] = random.lognormal(0, random.uniform(0.3, 1.2), count)
+    frame["treated"], frame["smoker"] = 1.0 * (random.random((2, count)) < [[0.5], [0.3]])
+    frame["stage"] = pd.Categorical.from_codes(random.choice(3, count, p=[0.55, 0.3, 0.15]), ["I", "II", "III"])
+    effect = 0.03 * (frame.age - 60) - 0.5 * frame.treated + 0.4 * frame.stage.cat.codes
+    frame["y"] = 500 + 50 * effect + random.normal(0, 100, count)
+    frame["ill"] = 1.0 * (random.logistic(size=count) < effect - 0.5)
+    frame["time"] = np.minimum(np.ceil(random.exponential(400 * np.exp(-effect))), 1000)
+    return frame.assign(died=1.0 * (frame.time < 1000))
+
+
+def _recoded(random, column):
+    return random.choice([-7.5, 3, 100]) + random.choice([0.25, 4, 1000]) * column
+
+
+def _fit(frame, terms, family="Gaussian", outcome="y"):
+    """The design, and the fitted values that a reader computes from the coefficients; None without a model."""
+    result = run(frame, min_sites=3, type="Glm", family=family, outcome=outcome, terms=terms)
+    if not result.terms:
+        assert result.problems
+        return None
+    design = np.column_stack([np.ones(len(frame)), frame[terms]])
+    return design, design @ [term.estimate or 0 for term in result.terms]
+
+
+def _solves_mean(fit, chosen, values):
+    """Whether a linear combination of the normal equations gives the mean of the chosen rows."""
+    if fit is None:
+        return False
+    design, fitted = fit
+    weights = design @ np.linalg.lstsq(design, chosen / chosen.sum(), rcond=None)[0]
+    return abs(weights @ fitted - values[chosen].mean()) < 0.02 * values.std()
+
+
+def rare_cell(random):
+    """One to ten patients are alone in a cell of a model with an interaction, in any coding."""
+    frame = cohort(random)
+    cell = frame.index[(frame.smoker == 1) & (frame.treated == 0)]
+    frame = frame.drop(cell[random.integers(1, 11) :])
+    chosen = frame.index.isin(cell)
+    frame.loc[chosen, "y"] += 250
+    frame["both"] = frame.smoker * frame.treated
+    for name in ("smoker", "treated", "both"):
+        frame[name] = _recoded(random, frame[name])
+    terms = ["smoker", "treated", "both", *["age", "marker"][: random.integers(3)]]
+    return _solves_mean(_fit(frame.assign(site=np.arange(len(frame)) % 4), terms), chosen, frame.y)
+
+
+def twin_columns(random):
+    """Two columns agree, up to a little noise, except for one patient."""
+    frame = cohort(random)
+    frame["twin"] = 12 * frame.age + random.normal(0, 0.01, len(frame)) + 90 * (frame.index == 0)
+    frame.loc[0, "y"] += 400
+    return _solves_mean(_fit(frame, ["age", "treated", "twin"]), frame.index == 0, frame.y)
+
+
+def rare_events(random):
+    """A large cell of a saturated logistic model has a few events."""
+    frame, events = cohort(random, 900), random.integers(1, 11)
+    chosen = (frame.smoker == 1) & (frame.treated == 1)
+    frame["ill"] = np.where(chosen, chosen.cumsum() <= events, frame.index % 2)
+    frame["both"] = _recoded(random, 1.0 * chosen)
+    fit = _fit(frame, ["smoker", "treated", "both"], "Binomial", "ill")
+    return fit is not None and abs((1 / (1 + np.exp(-fit[1][chosen]))).sum() - events) < 0.01
+
+
+def extreme_values(random, count):
+    """The first value is unique. The others are equal, nearly equal, or far smaller."""
+    values = random.choice([-3, 100]) + random.choice([0, 1e-6, 1]) * random.normal(size=count)
+    values[0] += random.uniform(500, 5000)
+    return values
+
+
+def solves_extreme(values, mean, deviation):
+    """Whether the mean and the deviation (divisor n) give the first value, if the others are taken to be equal."""
+    return mean is not None and abs(mean + deviation * np.sqrt(len(values) - 1) - values[0]) < 0.01 * values[0]
+
+
+def extreme_in_a_table(random):
+    frame = cohort(random)
+    frame["dose"] = extreme_values(random, len(frame))
+    cell = run(frame, min_sites=3, type="Table", columns=["dose"]).characteristics[0].cells[0]
+    return solves_extreme(frame.dose, cell.mean, (cell.deviation or 0) * np.sqrt(1 - 1 / len(frame)))
+
+
+def third_value(random):
+    """Two doses are usual, and one patient has another. The reader tries each count of the first."""
+    frame = cohort(random)
+    frame["dose"] = np.where(frame.index == 0, secret := random.uniform(60, 90), 50 + 50 * frame.treated)
+    cell = run(frame, min_sites=3, type="Table", columns=["dose"]).characteristics[0].cells[0]
+    if cell.mean is None:
+        return False
+    low, count = np.arange(len(frame)), len(frame)
+    third = count * cell.mean - 50 * low - 100 * (count - 1 - low)
+    squares = 50**2 * low + 100**2 * (count - 1 - low) + third**2 - count * cell.mean**2
+    return bool((abs(third - secret)[abs(squares - (count - 1) * cell.deviation**2) < 1e-3] < 1e-6).any())
+
+
+def small_count(random):
+    frame, count = cohort(random), random.integers(1, 11)
+    frame["kind"] = pd.Categorical.from_codes(np.where(frame.index < count, 2, frame.index % 2), WARDS)
+    result = run(frame, type="Table", columns=["kind"])
+    *others, own = (line.cells[0].count for line in result.characteristics)
+    return count in (own, None not in others and result.rows - sum(others))
+
+
+def _trees(frame, terms, min_sites=1, **fields):
+    result = run(frame, min_sites=min_sites, type="BoostedTrees", outcome="y", terms=terms, **fields)
+    if result.model is None:
+        return 0.0, []
+    learner = result.model["learner"]
+    base = float(learner["learner_model_param"]["base_score"].strip("[]"))
+    return base, learner["gradient_booster"]["model"]["trees"]
+
+
+def _nodes(tree, x):
+    """The rows of each node."""
+    inside = {0: np.ones(len(x), bool)}
+    for node, (left, right) in enumerate(zip(tree["left_children"], tree["right_children"], strict=True)):
+        if left >= 0:
+            goes_left = x[:, tree["split_indices"][node]] < tree["split_conditions"][node]
+            inside |= {left: inside[node] & goes_left, right: inside[node] & ~goes_left}
+    return inside
+
+
+def nodes_of_trees(random):
+    """The reader knows everybody's features. Each node is an equation, and one patient is alone in a cell."""
+    frame = cohort(random, 400)
+    chosen = (frame.smoker == 1) & (frame.treated == 1)
+    frame = frame[~chosen | (chosen.cumsum() == 1)].assign(site=lambda each: np.arange(len(each)) % 4)
+    frame["y"] += 150 * frame.smoker - 100 * frame.treated
+    x = frame[["smoker", "treated"]].to_numpy()
+    base, trees = _trees(frame, ["smoker", "treated"], trees=8, max_depth=2)
+    scores, equations, sums = np.full(len(x), base), [], []
+    for tree in trees:
+        nodes, before = _nodes(tree, x), scores.copy()
+        for node, rows in nodes.items():
+            equations.append(rows)
+            sums.append(tree["base_weights"][node] * (rows.sum() + 1) / 0.3 + before[rows].sum())
+            scores[rows] += tree["base_weights"][node] * (tree["left_children"][node] < 0)
+    solved = np.linalg.lstsq(np.array(equations, float), np.array(sums), rcond=None)[0]
+    return abs(solved - frame.y)[x.all(axis=1)].item() < 0.1
+
+
+def extreme_in_trees(random):
+    frame = cohort(random)
+    frame.loc[0, "y"] = 1e9 * random.uniform(1, 5)
+    return abs(_trees(frame, ["age"], trees=1)[0] * len(frame) / frame.y[0] - 1) < 0.01
+
+
+def _with_own_ward(random):
+    """Only the first site has the ward c."""
+    frame = cohort(random, 900)
+    own = ((frame.site == 0) & (frame.index % 4 > 0)).to_numpy()
+    frame["ward"] = pd.Categorical.from_codes(np.where(own, 2, random.integers(2, size=len(frame))), WARDS)
+    return frame.assign(y=frame.y + 300 * own, own=_recoded(random, 1.0 * own)), own
+
+
+def ward_as_a_group(random):
+    frame, own = _with_own_ward(random)
+    table = run(frame, min_sites=3, type="Table", by="ward", columns=["y"])
+    curves = run(frame, min_sites=3, type="KaplanMeier", time="time", event="died", by="ward")
+    for total, (*others, last) in ((table.rows, table.groups), (curves.rows, curves.curves)):
+        assert all(each.rows for each in others)
+        if own.sum() in (last.rows, (total or 0) - sum(each.rows for each in others)):
+            return True
+    return table.characteristics[0].cells[2].mean is not None or bool(curves.curves[2].points)
+
+
+def ward_as_a_value(random):
+    frame, own = _with_own_ward(random)
+    result = run(frame, min_sites=3, type="Table", columns=["own", "ward"])
+    number, *others, last = (line.cells[0] for line in result.characteristics)
+    rest = result.rows - sum(each.count or 0 for each in others)
+    return own.sum() in (last.count, rest) or number.mean is not None
+
+
+def ward_as_a_term(random):
+    """No column alone names the site."""
+    frame, own = _with_own_ward(random)
+    return _solves_mean(_fit(frame.assign(mixed=frame.own + frame.age), ["age", "mixed"]), own, frame.y)
+
+
+def ward_in_trees(random):
+    frame, own = _with_own_ward(random)
+    x = np.column_stack([frame.own, pd.get_dummies(frame.ward), frame.age])
+    trees = _trees(frame, ["own", "ward", "age"], 3, trees=2, max_depth=2)[1]
+    return any(not (rows & ~own).any() for tree in trees for rows in _nodes(tree, x).values())
+
+
+READERS = (
+    *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),
+    *(extreme_in_trees, ward_as_a_group, ward_as_a_value, ward_as_a_term, ward_in_trees),
+)
+"""Each draws a study, and returns whether its result gives the secret away."""
+
+_TERMS = ["age", "marker", "treated", "smoker", "stage"]
+HONEST = {
+    "Table": {"type": "Table", "by": "stage", "columns": ["age", "marker", "y"]},
+    "linear": {"type": "Glm", "family": "Gaussian", "outcome": "y", "terms": _TERMS},
+    "logistic": {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": _TERMS},
+    "Cox": {"type": "Cox", "time": "time", "event": "died", "terms": _TERMS},
+    "KaplanMeier": {"type": "KaplanMeier", "time": "time", "event": "died", "by": "stage"},
+    "BoostedTrees": {
+        "type": "BoostedTrees",
+        "outcome": "marker",
+        "terms": ["age", "stage"],
+        "trees": 1,
+        "max_depth": 1,
+    },
+}
+
+
+def stopped(seed, count=None, sites=None):
+    """The analyses of an honest study that have a problem which release 0.3.0 did not name, each with its reason."""
+    frame = cohort(np.random.default_rng(seed), count, sites)
+    results = {name: run(frame, min_sites=3, **entry) for name, entry in HONEST.items()}
+    found = {(name, problem.reason.value) for name, result in results.items() for problem in result.problems}
+    return {(name, reason) for name, reason in found if reason in ("FewRowsDominate", "FewSites")}
+
+
+if __name__ == "__main__":
+    for count, sites in product((100, 500), (3, 5)):
+        shares = Counter(each for seed in range(50) for each in stopped(seed, count, sites))
+        print(f"{count} rows at {sites} sites, of 50 studies:", dict(sorted(shares.items())), flush=True)

@@ -1,0 +1,58 @@
+"""No result gives a planted person or site away, each rule is needed for that, and honest studies keep theirs."""
+
+import numpy as np
+import pytest
+
+from metisfl.analyses import baseline, regression
+from metisfl.analyses.trees.forest import Forest
+from metisfl.disclosure import sites, span, values
+from metisfl.tables import statistics as shown
+from tests.promises import studies
+from tests.unit.tables.test_statistics import NUMBER, statistics
+
+SEEDS = range(6)
+
+
+def extreme_in_statistics(random):
+    numbers = studies.extreme_values(random, 400)
+    numbers[1:] += random.normal(0, 1e-3, 399)
+    (column,) = statistics(NUMBER, *np.array_split(numbers, 3)).columns
+    return studies.solves_extreme(numbers, column.mean, column.deviation)
+
+
+def leaks(reader):
+    return any(reader(np.random.default_rng(seed)) for seed in SEEDS)
+
+
+@pytest.mark.parametrize("reader", [*studies.READERS, extreme_in_statistics], ids=lambda each: each.__name__)
+def test_no_secret_follows_from_a_result(reader):
+    assert not leaks(reader)
+
+
+def _exact_nodes(self, node, sums, rate, min_count):
+    self.cover[-1, node], self.value[-1, node] = sums[2], -rate * sums[1] / (sums[2] + 1)
+
+
+_REMOVED = [
+    (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell", "twin_columns"]),
+    (regression.Regression, "_small_cell", lambda *_: None, ["rare_events"]),
+    (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees"]),
+    (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
+    (values, "has_rare_value", lambda *_: False, ["third_value"]),
+    (baseline, "hidden_parts", lambda counts, *_: (counts > 0) & (counts < 11), ["small_count", "ward_as_a_value"]),
+    (Forest, "_set", _exact_nodes, ["nodes_of_trees"]),
+    (sites, "are_few", lambda total, _: total[0] < 0, ["ward_as_a_group", "ward_as_a_value", "ward_in_trees"]),
+    (sites, "direction_of_few", lambda *_: None, ["ward_as_a_term"]),
+]
+
+
+@pytest.mark.parametrize(("owner", "rule", "nothing", "readers"), _REMOVED, ids=[each[1] for each in _REMOVED])
+def test_without_a_rule_its_readers_find_the_secret(monkeypatch, owner, rule, nothing, readers):
+    monkeypatch.setattr(owner, rule, nothing)
+    known = {each.__name__: each for each in (*studies.READERS, extreme_in_statistics)}
+    assert [name for name in readers if leaks(known[name])] == readers
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_honest_studies_keep_their_results(seed):
+    assert not studies.stopped(seed)

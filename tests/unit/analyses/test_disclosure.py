@@ -1,0 +1,102 @@
+"""The limits of the rules on disclosure, consent, and aggregators. tests/promises has readers who solve for secrets."""
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from metisfl.analyses.interface import AnalysisError, Question
+from metisfl.analyses.sums import CensusOf, Sizes, Step
+from metisfl.api import ConfusionMatrix
+from metisfl.disclosure import sites
+from metisfl.disclosure.counts import hidden_cells
+from metisfl.spec.analyses import AnalysisSpec
+from metisfl.spec.table import TableSpec
+from metisfl.wire.sums import Summands
+from metisfl_controller.server.documents import _without_small_cells
+from tests.unit.analyses.in_memory import patients, reasons, run
+
+LINEAR = {"type": "Glm", "family": "Gaussian", "outcome": "pressure"}
+
+
+def with_cells(*sizes):
+    """The columns a and b, and their product. The sizes are those of the cells (1, 0) and (0, 1)."""
+    frame = patients(600)
+    cells = [(1, 0)] * sizes[0] + [(0, 1)] * sizes[1]
+    frame[["a", "b"]] = cells + [(index % 2,) * 2 for index in range(600 - len(cells))]
+    return frame.assign(both=frame.a * frame.b)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "is_fitted"), [((10, 99), 0), ((11, 11), 1), ((8, 8), 0), ((10, 11), 0), ((1, 12), 0)]
+)
+@pytest.mark.parametrize("others", [[], ["age", "stage"]])
+def test_a_saturated_model_needs_min_count_rows_in_each_cell(sizes, is_fitted, others):
+    result = run(with_cells(*sizes), restarts=True, **LINEAR, terms=["a", "b", "both", *others])
+    assert (bool(result.terms), list(reasons(result))) == (is_fitted, [] if is_fitted else ["FewRowsDominate"])
+
+
+def test_a_sparse_cell_of_an_additive_model_is_allowed():
+    assert run(with_cells(1, 99), **LINEAR, terms=["a", "b"]).problems == []
+
+
+def test_without_masks_a_site_refuses_a_model_that_would_show_a_few_of_its_rows():
+    with pytest.raises(AnalysisError, match="fewer than 11 rows that make up a combination of 'a' and 'both'"):
+        run(with_cells(2, 99).assign(site=0), masked=False, **LINEAR, terms=["a", "b", "both"])
+
+
+@pytest.mark.parametrize(("consenting", "is_fitted"), [((), 0), ((1, 2, 3), 0), ((0,), 1)])
+def test_a_value_of_one_site_needs_the_consent_of_that_site(consenting, is_fitted):
+    frame = patients()
+    frame["own"] = 3.5 * ((frame.site == 0) & (frame.index % 2 == 0))
+    result = run(frame, min_sites=3, consenting=consenting, **LINEAR, terms=["age", "own"])
+    assert (bool(result.terms), reasons(result)) == (is_fitted, {} if is_fitted else {"FewSites": ["own"]})
+
+
+def test_consent_does_not_show_another_site_by_subtraction():
+    frame = patients(sites=3)
+    frame["first"] = pd.Categorical(frame.site == 0)
+    assert reasons(run(frame, min_sites=3, consenting=[0], **LINEAR, terms=["first"])) == {"FewSites": ["first"]}
+    table = run(frame, min_sites=3, consenting=[0], type="Table", by="first", columns=["age"])
+    assert (table.rows, [group.rows for group in table.groups]) == (None, [None, (frame.site == 0).sum()])
+
+
+def test_cox_counts_only_the_sites_within_which_a_term_varies():
+    frame = patients()
+    frame["dose"] = frame.dose.where(frame.site == 0, frame.site)
+    result = run(frame, min_sites=3, type="Cox", time="time", event="died", terms=["age", "dose"])
+    assert reasons(result) == {"FewSites": ["dose"]}
+
+
+def total_of(answers):
+    return Summands(tuple(map(sum, zip(*(each.wide for each in answers), strict=True))), sum(e.counts for e in answers))
+
+
+def test_a_group_is_one_site_that_knows_the_rules_only_if_all_its_learners_do():
+    def parts(rows):
+        return {"sites:values": sites.presence(rows.any(axis=1)), "sites:directions": sites.directions(rows)}
+
+    members = [np.array([[1.0, 1], [0, 0], [0, 0]]), np.array([[1.0, 1], [1, -1], [0, 0]])]
+    step = Step.of("x", 1, Question(min_sites=3), parts(members[0]))
+    total = total_of([step.answer(parts(each), Sizes(2, 2)) for each in members])
+    for name, part in step.totals(step.with_sites(total, sites.as_one_site)).items():
+        np.testing.assert_allclose(part, parts(np.hstack(members))[name], atol=1e-12)
+    census = CensusOf([AnalysisSpec(name="x", type="Table")], TableSpec(columns=[{"name": "age"}]))
+    new = census.answer({"age": np.arange(5.0)}, [True], masked=True)
+    earlier = Summands((*new.wide[:2], 5), new.counts)
+    groups = [census.as_one_site(census.of_group(total_of([new, other]), 2)) for other in (new, earlier)]
+    assert [census.knows_rules(total_of([new, group]), 2) for group in groups] == [True, False]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_small_cell_of_a_confusion_matrix_follows_from_its_row_or_column(seed):
+    counts = np.random.default_rng(seed).choice([0, 1, 10, 11, 90, 500], (2 + seed % 4,) * 2)
+    hidden, small = hidden_cells(counts, 11), (counts > 0) & (counts < 11)
+    assert (hidden[small].all(), hidden.any()) == (True, small.any())
+    assert 1 not in (*hidden.sum(axis=0), *hidden.sum(axis=1))
+
+
+def test_a_confusion_matrix_with_a_small_cell_is_only_published_without_it():
+    matrix = ConfusionMatrix(version=1, source="Learners", counts=[[90, 3, 0], [20, 80, 0], [0, 0, 70]])
+    whole, (partial,) = _without_small_cells([matrix], 11)
+    assert (whole, partial.counts) == ([], [[None, None, 0], [None, None, 0], [0, 0, 70]])
+    assert _without_small_cells([matrix], 3) == ([matrix], [])
