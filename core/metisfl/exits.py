@@ -74,3 +74,6 @@ class LearnerExit(ExitStatus):
 
     POLICY = 8, "its site's policy refuses the federation", "RefusedByPolicy"
     """The federation asks for something that the site's policy does not allow."""
+
+    SCRIPT_UNFINISHED = 9, "its script did not finish after the federation", "LearnerCodeFailed"
+    """The federation is complete, but the code after the script's loop has failed, or has not run to its end."""

@@ -6,6 +6,7 @@ It only travels in environment variables, which a site or the owner of the pods 
 from __future__ import annotations
 
 import json
+import math
 import os
 import sys
 from collections.abc import Mapping, Sequence
@@ -16,6 +17,22 @@ from metisfl.variables import LearnerVariable
 
 ENTRYPOINT = "metisfl_learner.script.learner:ScriptLearner"
 """The class that runs a command."""
+
+CANCEL_SECONDS, SAVE_SECONDS = 1800.0, 600.0
+"""The defaults of the parameters cancelSeconds and saveSeconds."""
+
+PUBLISH_FACTOR = 2
+"""A script has cancelSeconds to finish a cancelled task, and the same again to restart for the published model."""
+
+
+def ending_seconds(parameters: Mapping[str, str]) -> float:
+    """How long a learner with these parameters may wait for its script after the federation has ended."""
+    try:
+        seconds = PUBLISH_FACTOR * float(parameters.get("cancelSeconds", CANCEL_SECONDS))
+        seconds += float(parameters.get("saveSeconds", SAVE_SECONDS))
+    except ValueError:
+        return 0.0  # The learner refuses such parameters.
+    return seconds if math.isfinite(seconds) else 0.0
 
 
 @dataclass(frozen=True)

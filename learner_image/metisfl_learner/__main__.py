@@ -16,6 +16,8 @@ from metisfl.variables import LearnerVariable
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text, unexpected
 from metisfl_learner.process.run import run
 from metisfl_learner.process.settings import Settings
+from metisfl_learner.script.job import ScriptError
+from metisfl_learner.script.learner import ScriptLearner
 from metisfl_learner.user_code.checks import RaisedError
 from metisfl_learner.user_code.worker import Worker
 
@@ -50,6 +52,7 @@ def _run(settings: Settings, worker: Worker) -> ExitCode:
     _write_termination_log(settings.termination_log, _NO_MESSAGE)
     try:
         outcome, message = asyncio.run(run(settings, worker))
+        _finish_script()
     except FatalError as error:
         log.error("ending with exit status %d: %s", error.code, error.message, exc_info=_raised_by_user(error))
         _write_termination_log(settings.termination_log, shareable_text(error, share_text=True))
@@ -63,6 +66,14 @@ def _run(settings: Settings, worker: Worker) -> ExitCode:
     _write_termination_log(settings.termination_log, "")
     _write_outcome(settings, outcome, message)
     return ExitCode.FINISHED
+
+
+def _finish_script() -> None:
+    """Raises FatalError."""
+    try:
+        ScriptLearner.finish()
+    except ScriptError as error:
+        raise FatalError(ExitCode.SCRIPT_UNFINISHED, str(error)) from None
 
 
 def _write_outcome(settings: Settings, outcome: JoinOutcome, message: str) -> None:

@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 from metisfl.differential_privacy.randomness import PrivateRng
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.script_command import CANCEL_SECONDS
 from metisfl_learner.devices import Placement, automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.persons import PersonIds
@@ -111,6 +112,10 @@ class LearnerContext:
 
     frozen_scales: bool = field(default=True, kw_only=True)
     """The scales of quantised weights are frozen. False in a federation that an earlier release has begun or runs."""
+
+    earlier_layout: bool = field(default=False, kw_only=True)
+    """For adapters: declare tensors as release 0.3 did, which found parameters by their names. It is set if the
+    controller has refused the layout of an adapter whose attribute `has_earlier_layout` is true."""
 
     plain_mean: bool = field(default=False, kw_only=True)
     """Every version is a mean of the learners' models, so `not_trainable` has no effect on it."""
@@ -208,7 +213,7 @@ class LearnerContext:
     def cancel_seconds(self) -> float:
         """Minimum time that `train` or `evaluate` may continue with a cancelled task before the learner exits:
         parameter `cancelSeconds`, by default 1800."""
-        seconds = self.number("cancelSeconds", 1800.0)
+        seconds = self.number("cancelSeconds", CANCEL_SECONDS)
         if seconds <= 0:
             raise ParameterError(f"parameter cancelSeconds is '{seconds:g}'; it must be above 0")
         return seconds

@@ -45,6 +45,8 @@ class Terms:
     """Not compared, for the same reason."""
     frozen_scales: bool = field(default=True, compare=False, kw_only=True)
     """Not compared, for the same reason."""
+    earlier_layout: bool = field(default=False, kw_only=True)
+    """As in `LearnerContext`. The session finds it out, because the controller does not tell its layout."""
     plain_mean: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it only decides on a warning."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)

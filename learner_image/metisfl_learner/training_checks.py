@@ -12,6 +12,8 @@ import numpy as np
 from metisfl_learner.learner import Array, Learner, LearnerContext, TrainingTask, Weights
 
 _SAMPLE = 1024
+_EXACT_INTEGERS = 2**40
+"""Means are computed in float64. Integers below this keep their value in a mean of 4,000 updates."""
 _TERMS = {"proximal_mu": "FedProx's proximal term", "correction": "SCAFFOLD's correction"}
 """By the attribute of a TrainingTask."""
 
@@ -20,6 +22,12 @@ def check_steps(
     learner: Learner, task: TrainingTask, received: Weights, trained: Weights, without_terms: Collection[str] = ()
 ) -> None:
     """For adapters, after training. `without_terms`: tensors to whose gradients the task's terms were never added."""
+    if large := next((name for name in trained if has_large_integers(trained[name])), None):
+        learner.context.warn(
+            "IntegersRounded",
+            f"'{large}' has integers of 2^40 or more, which a mean may change even if all learners send the same; "
+            "if it is constant, make it a frozen tensor, with PyTorch by send='trainable'",
+        )
     fixed = set(learner.not_trainable)
     trainable = [name for name in trained if name in received and name not in fixed]
     changed = (name for name in trainable if _differ(received[name], trained[name]))
@@ -34,6 +42,23 @@ def check_steps(
     if (asked := _asked_terms(task)) and (tensor := next(missed, None)):
         remedy = "take the steps with the optimizer of Keras's compile(), or with Lightning's self.optimizers()"
         _warn_of_terms(learner.context, asked, f"it was never added to the gradients of '{tensor}'; {remedy}")
+
+
+def has_large_integers(array: Array) -> bool:
+    """Whether a mean of equal copies of the array might differ from it."""
+    if getattr(array, "dtype", None) != np.int64:
+        return False
+    return bool(np.max(array, initial=0) >= _EXACT_INTEGERS or np.min(array, initial=0) <= -_EXACT_INTEGERS)
+
+
+def warn_of_earlier_layout(context: LearnerContext) -> None:
+    """For a learner that declares its tensors as an earlier release did, see `LearnerContext.earlier_layout`."""
+    context.warn(
+        "EarlierLayout",
+        "this federation began with a release that confused some of this model's parameters, statistics and constants, "
+        "and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly; to correct "
+        "that, start a new federation with this model as initialModel",
+    )
 
 
 @contextmanager

@@ -231,7 +231,7 @@ class WarningReason(StrEnum):
     EVALUATED_IN_TRAINING_MODE = "EvaluatedInTrainingMode"
     """JAX: the held-out loss comes from the training's loss function, with its dropout or batch statistics."""
     GLOBAL_MODEL_IGNORED = "GlobalModelIgnored"
-    """scikit-learn: the solver ignores the global model, so further rounds change nothing."""
+    """A solver of scikit-learn ignores the global model, or a PyTorch module has other values after loading it."""
     CLASSES_BALANCED_LOCALLY = "ClassesBalancedLocally"
     """scikit-learn: class_weight='balanced' balances only the classes that a site has, and the site lacks some."""
     SITE_DIFFERENCES_IGNORED = "SiteDifferencesIgnored"
@@ -240,6 +240,14 @@ class WarningReason(StrEnum):
     """scikit-learn: the federation's scaler makes some of a site's columns far too large."""
     BUFFERS_TRAINABLE = "BuffersTrainable"
     """Flower: the federation began with a model whose buffers count as parameters."""
+    EARLIER_LAYOUT = "EarlierLayout"
+    """The federation began with a release that confused some of the model's parameters, statistics and constants."""
+    PARAMETER_NOT_IN_STATE = "ParameterNotInState"
+    """PyTorch: a parameter needs a gradient, but the model's state_dict() does not have it."""
+    FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
+    """PyTorch: training has changed a frozen tensor, so the metrics are not those of the published model."""
+    INTEGERS_ROUNDED = "IntegersRounded"
+    """A tensor that is sent in each round has integers of 2^40 or more, which a mean may change."""
 
     # The simulator
 

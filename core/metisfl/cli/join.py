@@ -301,6 +301,7 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     from metisfl.exits import LearnerExit
     from metisfl.host.extras import LOCAL
     from metisfl.local.folder.run_folder import RunFolderError
+    from metisfl.local.results.outcome import SCRIPT_UNFINISHED
     from metisfl.local.site_group import SiteGroup, TermsError, run_site_group
     from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
     from metisfl.spec import SpecError
@@ -321,6 +322,8 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     # The aggregator has written how the federation ended, unless it was stopped together with its group.
     if outcome.refused_by is not None:
         write_outcome(file, JoinOutcome.REFUSED, outcome.message)
+    elif outcome.reason == SCRIPT_UNFINISHED:
+        write_outcome(file, JoinOutcome.ERROR, outcome.message)
     elif (written := read_outcome(file)) is None or written[0] is JoinOutcome.STOPPED:
         write_outcome(file, JoinOutcome.STOPPED if outcome.interrupted else JoinOutcome.ERROR, outcome.message)
     click.echo(outcome.message, err=True)

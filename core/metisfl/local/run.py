@@ -19,9 +19,9 @@ from metisfl.local.plan import HostSettings, learners_environment
 from metisfl.local.processes.group import Launch, ProcessGroup
 from metisfl.local.processes.interrupts import Interrupted, Interrupts
 from metisfl.local.processes.supervisor import ProcessFailedError, Supervisor
-from metisfl.local.results.outcome import FailedProcess, Outcome
+from metisfl.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl.local.results.record import RunRecord, installed_versions
-from metisfl.local.session import Findings, Limits, RunFailedError, Session
+from metisfl.local.session import Findings, Limits, RunFailedError, ScriptUnfinishedError, Session
 from metisfl.spec import Federation
 
 ReportWriter = Callable[[RunRecord, Path], None]
@@ -33,6 +33,8 @@ class Failure:
 
     message: str
     process: FailedProcess | None = None
+    of_script: bool = False
+    """The federation has ended, but a script has not finished."""
 
 
 def run_federation(
@@ -101,7 +103,9 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
         return Failure(str(error), FailedProcess(error.name, error.log, tuple(error.lines)))
     except RunFailedError as error:
         log, lines = supervisor.log(error.process), supervisor.log_end(error.process)
-        return Failure(str(error), FailedProcess(error.process, log, tuple(lines)))
+        return Failure(
+            str(error), FailedProcess(error.process, log, tuple(lines)), isinstance(error, ScriptUnfinishedError)
+        )
     return None
 
 
@@ -135,7 +139,10 @@ def conclude(
     failed = failure if not document.state.final else None
     complete, final = document.state is FederationState.COMPLETE, document.state.final
     reason, message = ("ProcessFailed", failed.message) if failed else (document.reason, document.message)
-    if complete and findings.unsaved:
+    if failure is not None and failure.of_script:
+        # Resuming the run starts the scripts again, and gives them the published model.
+        complete, final, reason, message, failed = False, False, SCRIPT_UNFINISHED, failure.message, failure
+    if document.state is FederationState.COMPLETE and findings.unsaved:
         # The run has not ended, so that resuming it saves the model.
         complete, final, reason, message = False, False, "ModelNotSaved", findings.unsaved
     record = RunRecord(

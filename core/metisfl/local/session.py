@@ -32,6 +32,7 @@ from metisfl.display.warnings import NewWarnings
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey, ModelKeyError
+from metisfl.exits import LearnerExit
 from metisfl.host.disks import disk_errors
 from metisfl.host.downloads import DownloadError
 from metisfl.local.folder.address import SiteAddress
@@ -42,6 +43,7 @@ from metisfl.local.processes.group import Launch
 from metisfl.local.processes.restarts import decide_controller, decide_evaluator, decide_learner
 from metisfl.local.processes.supervisor import Supervisor
 from metisfl.local.results.outcome import shown_path
+from metisfl.script_command import ending_seconds
 from metisfl.spec import Federation
 from metisfl.text import plural
 from metisfl.variables import LearnerVariable
@@ -61,7 +63,7 @@ class Limits:
     """For each part of a response of the controller."""
 
     learners_end: float = 30
-    """For the learners to exit after the federation has ended."""
+    """For the learners to exit after the federation has ended. Scripts also get the time that their parameters say."""
 
     stop: float = 10
     """For a process to end after SIGTERM."""
@@ -75,6 +77,10 @@ class RunFailedError(Exception):
     def __init__(self, message: str, process: str) -> None:
         super().__init__(message)
         self.process = process
+
+
+class ScriptUnfinishedError(RunFailedError):
+    """The federation is complete, but the code after a script's loop has not run to its end."""
 
 
 @dataclass(frozen=True)
@@ -221,16 +227,31 @@ class Session:
         self._undelivered = trouble
 
     def wait_for_learners(self) -> None:
-        """Wait for the learners to exit after the federation has ended."""
+        """Wait for the learners to exit after the federation has ended. Raises ScriptUnfinishedError if it is
+        complete, and a script has not run to its end."""
         self._supervisor.release(self._learners)
-        deadline = time.monotonic() + self._limits.learners_end
-        while None in (codes := self._supervisor.exit_codes(self._learners)).values() and time.monotonic() < deadline:
-            time.sleep(self._limits.poll / 5)
+        codes, spec = self._exit_codes(self._limits.learners_end), self._federation.spec
+        saving = bool(spec.learner.command and self.latest and self.latest.state is FederationState.COMPLETE)
+        if saving and None in codes.values():
+            seconds = max(ending_seconds({**spec.learner.parameters, **g.parameters}) for g in spec.learner_groups)
+            self._display.note(f"waiting up to {seconds:.0f} s for the scripts to finish")
+            codes = self._exit_codes(seconds)
         for name, code in codes.items():
             if code is None:
                 self._display.note(f"{name} did not exit and is being stopped")
             elif code != 0:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
+        for name, code in codes.items():
+            if saving and (code is None or code < 0 or code == LearnerExit.SCRIPT_UNFINISHED):
+                message = f"the model is published, but the script of {name} failed after its loop or was stopped"
+                raise ScriptUnfinishedError(f"{message}, so what it saves may be missing or incomplete", name)
+
+    def _exit_codes(self, seconds: float) -> dict[str, int | None]:
+        """Of the learners, when all have exited or after this time."""
+        deadline = time.monotonic() + seconds
+        while None in (codes := self._supervisor.exit_codes(self._learners)).values() and time.monotonic() < deadline:
+            time.sleep(self._limits.poll / 5)
+        return codes
 
     def collect(self) -> Findings | None:
         """All documents of the controller, and the newest and the best model; None if the controller does not

@@ -62,7 +62,10 @@ class Aggregator(Learner):
         self.ties = {**tensors.ties, **tensors.declared_ties}
         self.input_names = InputNames.from_json(tensors.input_names).lists
         # Like a FlowerLearner that is connected to the parent itself.
-        untrained = set() if context.all_trainable and "flower" in tensors.frameworks else set(tensors.not_trainable)
+        all_trainable = context.earlier_layout or (context.all_trainable and "flower" in tensors.frameworks)
+        untrained = set() if all_trainable else set(tensors.not_trainable)
+        # A script with arrays declares no statistics if it is connected to such a parent itself.
+        self.has_earlier_layout = context.all_trainable and "script" in tensors.frameworks and bool(untrained)
         self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
         # Earlier releases removed a group's version 0 like any other old version.
         self.has_untrained_weights = any(model.version == 0 for model in self._group.call(self._controller.models))

@@ -75,6 +75,12 @@ def export(
     from metisfl_learner.tasks.export import export_model
 
     federation = read_federation(context, file)
+    if federation.spec.learner.command:
+        raise click.UsageError(
+            "a script has no export, because only it knows its model's format. Save the model after its loop or after "
+            "trainer.train(), where it is the published one. Or load MODEL into the script's model, without wrappers: "
+            "model.load_state_dict(safetensors.torch.load_file(MODEL))"
+        )
     chosen = chosen_learner(federation, learner)
     try:
         if output.exists() and any(output.iterdir()):

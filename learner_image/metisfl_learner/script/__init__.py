@@ -24,6 +24,7 @@ def rounds(
     batch_size: int | None = None,
     send: str | Collection[str] = "trainable",
     alone: int = 1,
+    not_trainable: Collection[str] = (),
 ) -> Iterator[Epoch]:
     """Replaces `range(epochs)` in a training loop. A round begins with the global model in `model`, runs the loop's
     body `training.epochs` times, and sends the model. After the loop, `model` is the published version.
@@ -35,13 +36,15 @@ def rounds(
     - `batch_size`: the examples in one optimiser step, over all ranks. A policy with `minBatchSize` requires it.
     - `send`: which tensors of a module are sent in each round, as for `TorchLearner`.
     - `alone`: the number of epochs outside of a federation.
+    - `not_trainable`: for a dictionary, the names of arrays that no optimiser trains. Codecs do not round them, and
+      server optimisers only average them. The statistics of BatchNorm are recognised by their usual names.
 
     Raises ValueError for what cannot be federated, such as sharded weights, and SystemExit if the federation ends
     without a published model.
     """
     if (exchange := Exchange.of_script()) is None:
         return (Epoch(index, index + 1) for index in range(alone))
-    return Loop(exchange, evaluate).run(model, send, examples, test_examples, batch_size)
+    return Loop(exchange, evaluate).run(model, send, examples, test_examples, batch_size, None, not_trainable)
 
 
 def federate(trainer: Any) -> None:

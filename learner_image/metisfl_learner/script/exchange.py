@@ -1,10 +1,12 @@
 """The folder through which a learner and its script exchange requests, replies and models.
 
     context.json    what `script.context()` returns
+    settings.json   see `Settings`
     alive           touched while the learner runs
     N.request       JSON, from 1
     N.cancelled     the result of that request is not needed any more
     N.RANK.reply    JSON; number 0 describes the model. Every rank replies to every request.
+    RANK.warnings   JSON: messages by reason
     *.safetensors   see `Tensors`
 
 JSON files are renamed into place after the tensors that they refer to. The next request is only written when all ranks
@@ -17,7 +19,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -33,7 +35,7 @@ Message: TypeAlias = dict[str, Any]
 PROTOCOL = 1
 """The script may be in another environment, with another release."""
 
-_CONTEXT = "context.json"
+_CONTEXT, _SETTINGS = "context.json", "settings.json"
 
 
 class Tensors(StrEnum):
@@ -56,6 +58,16 @@ class ScriptContext:
     partition: PartitionPlace = field(default_factory=lambda: PartitionPlace(0, 1))
     state_dir: Path | None = None
     evaluator: bool = False
+
+
+@dataclass(frozen=True)
+class Settings:
+    """What the loop needs to know before it describes the model. The fields are those of `LearnerContext`, and the
+    defaults stand for a learner of a release without this file."""
+
+    evaluator: bool = False
+    all_trainable: bool = False
+    earlier_layout: bool = True
 
 
 @dataclass(frozen=True)
@@ -93,6 +105,13 @@ class Exchange:
         found = self.read(_CONTEXT)
         state_dir = found["state_dir"] and Path(found["state_dir"])
         return ScriptContext(**found | {"partition": PartitionPlace(**found["partition"]), "state_dir": state_dir})
+
+    def write_settings(self, settings: Settings) -> None:
+        self.write(_SETTINGS, asdict(settings))
+
+    def read_settings(self) -> Settings:
+        found = self.read(_SETTINGS) if _SETTINGS in self.names() else {}
+        return Settings(**{each.name: found[each.name] for each in fields(Settings) if each.name in found})
 
     def names(self) -> list[str]:
         # NFS caches that a file does not exist, but checks a folder again when it is listed.
@@ -136,6 +155,10 @@ def cancelled_name(number: int) -> str:
 
 def reply_name(number: int, rank: int) -> str:
     return f"{number}.{rank}.reply"
+
+
+def warnings_name(rank: int) -> str:
+    return f"{rank}.warnings"
 
 
 def polls() -> Iterator[float]:

@@ -22,10 +22,12 @@ from metisfl_learner.script.exchange import (
     Exchange,
     Message,
     ScriptContext,
+    Settings,
     cancelled_name,
     polls,
     reply_name,
     request_name,
+    warnings_name,
 )
 
 _STATUS_SECONDS = 10.0
@@ -58,6 +60,7 @@ class Job:
         self.exchange.alive.touch()
         place = context.learner_id, context.federation, dict(context.parameters), context.partition
         self.exchange.write_context(ScriptContext(*place, context.state_dir, context.evaluator))
+        self.exchange.write_settings(Settings(context.evaluator, context.all_trainable, context.earlier_layout))
         variables = {"PATH": path, LearnerVariable.EXCHANGE_DIR: str(self.exchange.folder)}
         self._keeper = subprocess.Popen(
             [sys.executable, "-I", "-S", keeper.__file__, self.exchange.folder, *command.arguments],
@@ -83,6 +86,8 @@ class Job:
         first, *others = self._replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):
             raise self.failure("the ranks of the script give different examples; it must be the total of the site")
+        if any(other["sent"] != first["sent"] for other in others):
+            raise self.failure("the ranks of the script have different tensors; each must pass the whole model")
         return first
 
     def tell(self, request: Message) -> None:
@@ -148,6 +153,9 @@ class Job:
             if self._number == 0 and waited - logged > _LOG_SECONDS:
                 logged = waited
                 self._context.logger.info("waiting for the script to begin its loop (%.0f s)", waited)
+        for name in set(names).intersection(map(warnings_name, range(self._ranks))):
+            for reason, message in self.exchange.read(name).items():
+                self._context.warn(reason, message)
         return [replies[name] for name in wanted]
 
     def wait(self, seconds: float) -> int | None:
@@ -158,9 +166,13 @@ class Job:
         return status
 
 
+def described_status(status: int) -> str:
+    return f"exit status {status}" if status > 0 else f"signal {-status} ({signal.strsignal(-status)})"
+
+
 def _ending(status: int | None, when: str, *, began: bool) -> str:
     if status:
-        how = f"exit status {status}" if status > 0 else f"signal {-status} ({signal.strsignal(-status)})"
+        how = described_status(status)
         return f"the script or one of its ranks crashed {when}, with {how}; its output is in the learner's log"
     if began:
         return f"the script left its loop {when}, before the federation ended; remove any break or early stopping"

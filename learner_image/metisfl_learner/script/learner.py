@@ -12,8 +12,9 @@ from typing import ClassVar
 
 import numpy as np
 
-from metisfl.script_command import Command
+from metisfl.script_command import SAVE_SECONDS, Command
 from metisfl.wire.tensor_files import mapped
+from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -25,7 +26,8 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.script.exchange import PROTOCOL, Message, Tensors
-from metisfl_learner.script.job import Job, ScriptError
+from metisfl_learner.script.job import Job, ScriptError, described_status
+from metisfl_learner.training_checks import check_steps, warn_of_earlier_layout
 
 DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE = 32, 0.05
 """Of `spec.training`. A task does not say whether the spec sets them."""
@@ -49,7 +51,9 @@ class ScriptLearner(Learner):
         if (earlier := ScriptLearner._current) is not None:
             earlier._close()
         self._command = command
-        self._save_seconds = context.number("saveSeconds", 600.0)
+        self._save_seconds = context.number("saveSeconds", SAVE_SECONDS)
+        self.published = False
+        """Whether the site has the published model, so that the script must get it and finish."""
         self._ended = False
         self._job = Job(command, context)
         ScriptLearner._current = self
@@ -59,6 +63,10 @@ class ScriptLearner(Learner):
             raise self._job.failure("the script imports another release of metisfl; install that of the learner")
         self.train_examples, self.test_examples = described["examples"], described["test_examples"]
         self.not_trainable, self.ties = described["not_trainable"], described["ties"]
+        self.has_earlier_layout: bool = described.get("has_earlier_layout", False)
+        # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
+        if self.has_earlier_layout and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
+            warn_of_earlier_layout(context)
         self.smallest_batch: int | None = described["smallest_batch"]
         """As the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])
@@ -69,6 +77,15 @@ class ScriptLearner(Learner):
         self._marker = context.state_dir and context.state_dir / "script-trained"
         if self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid:
             self._warn_of_restart()
+
+    @classmethod
+    def finish(cls) -> None:
+        """When the learner's process ends: wait for the code after the script's loop, and end the script.
+
+        Raises ScriptError if the site has the published model, and that code has not run to its end.
+        """
+        if cls._current is not None and (problem := cls._current._close()):
+            raise ScriptError(f"{problem}, so what it saves may be missing or incomplete")
 
     def initial_weights(self) -> Weights:
         return self._initial
@@ -101,11 +118,13 @@ class ScriptLearner(Learner):
             follows_steps = task.steps and "steps" in first["read"]
             for each in _batch_sizes(self.train_examples, size, steps, None if follows_steps else epochs):
                 task.usage.add_next(each, self.train_examples)
+        trained = self._read(Tensors.TRAINED, self._described["sent"])
+        check_steps(self, task, weights, trained)
         return TrainingResult(
-            self._read(Tensors.TRAINED, self._described["sent"]),
+            trained,
             self.train_examples,
             steps or task.steps or (size and epochs * -(-self.train_examples // size)),
-            first["metrics"],
+            metric_names(first["metrics"], self.context.warn),
             steps * size / self.train_examples if task.steps and steps and size else epochs,
         )
 
@@ -119,6 +138,8 @@ class ScriptLearner(Learner):
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
         first, *_ = self._ask({"kind": "evaluate"}, weights, "in an evaluation", progress)
+        if not first.get("metric_examples"):
+            first["metrics"] = metric_names(first["metrics"], self.context.warn)
         return Evaluation(first.pop("examples", self.test_examples), **first)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
@@ -197,16 +218,20 @@ class ScriptLearner(Learner):
         if names := " and ".join(f"training.{name}" for name in ignored if ignored[name]):
             self.context.warn("ScriptSettingsIgnored", f"the script's loop has its own settings, and ignores {names}")
 
-    def _close(self) -> None:
+    def _close(self) -> str:
+        """Returns why the code after the script's loop has not run to its end; empty if it has, or was not to run."""
         atexit.unregister(self._close)
-        if self._ended:
+        ScriptLearner._current = None
+        try:
+            if not self._ended:
+                return "the script was stopped before it got the published model" if self.published else ""
             if self._job.wait(2) is None:
                 self.context.logger.info("waiting up to %.0f s for the script to finish", self._save_seconds)
             if (status := self._job.wait(self._save_seconds)) is None:
-                self.context.logger.error("stopping the script, which has not finished; raise parameter saveSeconds")
-            elif status:
-                self.context.logger.error("after its loop, the script failed with exit status %d", status)
-        self._job.close()
+                return f"the script was stopped {self._save_seconds:g} s after its loop (parameter saveSeconds)"
+            return f"the script failed after its loop, with {described_status(status)}" if status else ""
+        finally:
+            self._job.close()
 
 
 def _batch_sizes(examples: int, size: int, steps: int, epochs: int | None) -> list[int]:

@@ -7,7 +7,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import count
@@ -27,6 +27,7 @@ from metisfl_learner.script.exchange import (
     polls,
     reply_name,
     request_name,
+    warnings_name,
 )
 from metisfl_learner.script.models import Model, model_of, place_of
 
@@ -62,8 +63,12 @@ class Epoch(int):
         epoch.number, epoch._round = number, shared or _Round()
         return epoch
 
-    def __reduce__(self) -> tuple[type[int], tuple[int]]:
-        return int, (int(self),)  # A checkpoint with the epoch must load without this package.
+    def __reduce__(self) -> Any:
+        """A checkpoint with the epoch must load without this package. Pickle stores a subclass of int as a call, and
+        `torch.load` allows no call that returns an int. So `torch.save` gets a tensor, which also works as an index."""
+        if sys._getframe(1).f_globals.get("__name__") == "torch.serialization":
+            return sys.modules["torch"].tensor(int(self), device="cpu").__reduce_ex__(2)
+        return int, (int(self),)
 
     @property
     def steps(self) -> int | None:
@@ -103,6 +108,7 @@ class Loop:
     def __init__(self, exchange: Exchange, evaluate: Evaluate | None) -> None:
         self._exchange = exchange
         self._evaluate = evaluate
+        self._settings = exchange.read_settings()
         self._rank = 0
 
     def run(
@@ -113,6 +119,7 @@ class Loop:
         test_examples: int,
         batch_size: int | None,
         smallest_batch: int | None = None,
+        not_trainable: Collection[str] = (),
     ) -> Generator[Epoch, None, None]:
         """See `script.rounds`. `smallest_batch`: if steps continue over the ends of epochs, the size of the last."""
         with refusals(self._exchange):
@@ -122,7 +129,7 @@ class Loop:
             if self._evaluate is not None and not test_examples:
                 raise ValueError("evaluate is given without test_examples, the number of examples that it uses")
             size = None if batch_size is None else _count("batch_size", batch_size, least=1)
-            model = model_of(trained, send)
+            model = model_of(trained, send, not_trainable, self._settings)
             self._join(model, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
         try:
             yield from self._serve(model)
@@ -157,16 +164,20 @@ class Loop:
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)
         names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
-        self._reply(0, {"protocol": PROTOCOL, "ranks": ranks, **counts, **names})
+        layout = {**names, "has_earlier_layout": model.has_earlier_layout}
+        self._reply(0, {"protocol": PROTOCOL, "ranks": ranks, **counts, **layout})
 
     def _receive(self, number: int, model: Model) -> Message:
         next(True for _ in polls() if request_name(number) in self._exchange.names())
         request = self._exchange.read(request_name(number))
         if request["kind"] == "abort":
             raise SystemExit(f"metisfl: {request['reason']}")
-        if request["frozen"]:
-            model.load(self._exchange.read_tensors(Tensors.GLOBAL_FROZEN))
-        model.load(self._exchange.read_tensors(Tensors.GLOBAL))
+        with refusals(self._exchange):
+            if request["frozen"]:
+                model.load(self._exchange.read_tensors(Tensors.GLOBAL_FROZEN))
+            model.load(self._exchange.read_tensors(Tensors.GLOBAL))
+        if model.warnings:
+            self._exchange.write(warnings_name(self._rank), model.warnings)
         return request
 
     def _train(self, number: int, model: Model, request: Message) -> Iterator[Epoch]:

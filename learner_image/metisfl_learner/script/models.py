@@ -9,7 +9,11 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from metisfl_learner.learner import Weights
+from metisfl.wire.frames import section_checksum
+from metisfl_learner.adapters.buffers import buffers
+from metisfl_learner.learner import Array, Weights
+from metisfl_learner.script.exchange import Settings
+from metisfl_learner.training_checks import has_large_integers
 
 
 class Model(Protocol):
@@ -19,6 +23,10 @@ class Model(Protocol):
     frozen: Sequence[str]
     not_trainable: Sequence[str]
     ties: Mapping[str, str]
+    has_earlier_layout: bool
+    """Whether `Settings.earlier_layout` changes the above."""
+    warnings: dict[str, str]
+    """Messages by reason, so far."""
 
     def views(self, names: Collection[str]) -> Weights: ...
 
@@ -35,15 +43,19 @@ class Model(Protocol):
         """The rank of this process and the number of ranks, if the framework knows them."""
 
 
-def model_of(model: Any, send: Any) -> Model:
+def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Settings) -> Model:
     """Raises ValueError and TypeError."""
     if isinstance(model, dict):
-        return Arrays(model)
+        return Arrays(model, not_trainable, settings)
     if not hasattr(model, "named_parameters"):
         raise TypeError(f"the model is a {type(model).__name__}; it must be a torch module or a dictionary of arrays")
+    if not_trainable:
+        raise ValueError(
+            "not_trainable is for arrays; in a torch module, use register_buffer() or requires_grad_(False)"
+        )
     from metisfl_learner.adapters.torch.script_module import ScriptModule
 
-    return ScriptModule(model, send)
+    return ScriptModule(model, send, evaluator=settings.evaluator, earlier_layout=settings.earlier_layout)
 
 
 def place_of(model: Model) -> tuple[int, int]:
@@ -52,29 +64,45 @@ def place_of(model: Model) -> tuple[int, int]:
 
 
 class Arrays:
-    """A dictionary of NumPy arrays. Read-only ones are frozen, and one array under two names is tied."""
+    """A dictionary of NumPy arrays. One array under two names is tied. Read-only arrays are frozen, and so are integers
+    that a mean could change, unless they are in `not_trainable`."""
 
-    def __init__(self, arrays: dict[str, Any]) -> None:
+    def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
         if other := [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]:
             raise TypeError(f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state")
         self._arrays = arrays
-        self.sent: Sequence[str] = [name for name, array in arrays.items() if array.flags.writeable]
-        self.frozen: Sequence[str] = [name for name, array in arrays.items() if not array.flags.writeable]
-        self.not_trainable: Sequence[str] = ()
+        given = [not_trainable] if isinstance(not_trainable, str) else list(not_trainable)
+        statistics = {id(arrays[name]) for name in buffers(arrays, given)}
+        writable = [name for name, array in arrays.items() if array.flags.writeable]
+        exact = [name for name in writable if id(arrays[name]) in statistics or not has_large_integers(arrays[name])]
+        self.sent: Sequence[str] = writable if settings.earlier_layout else exact
+        self.frozen: Sequence[str] = [name for name in arrays if name not in self.sent]
+        self.not_trainable: Sequence[str] = [name for name in self.sent if id(arrays[name]) in statistics]
+        self.has_earlier_layout = exact != writable or bool(self.not_trainable)
+        if settings.earlier_layout or settings.all_trainable:
+            self.not_trainable = []
         first = {id(array): name for name, array in reversed(arrays.items())}
         self.ties: Mapping[str, str] = {
             name: first[id(array)] for name, array in arrays.items() if first[id(array)] != name
         }
+        self.warnings: dict[str, str] = {}
+        self._constants = self._checksums(self.frozen)
 
     def views(self, names: Collection[str]) -> Weights:
         return {name: self._arrays[name] for name in names}
 
     def load(self, weights: Weights) -> None:
         for name, values in weights.items():
-            array = self._arrays[name]
-            writeable, array.flags.writeable = array.flags.writeable, True
-            array[...] = values
-            array.flags.writeable = writeable
+            if name not in self.frozen and not _is_writable(self._arrays[name]):
+                # The script has assigned a result of its framework, such as np.asarray() of a JAX array.
+                self._arrays[name] = np.array(self._arrays[name])
+            if name not in self.frozen:
+                self._arrays[name][...] = values
+            elif _checksum(values) != _checksum(self._arrays[name]):
+                self._load_frozen(name, values)
+        for name, first in self.ties.items():
+            if self._arrays[name] is not self._arrays[first]:
+                self._arrays[name] = self._arrays[first]
 
     def evaluating(self) -> AbstractContextManager[object]:
         return nullcontext()
@@ -83,7 +111,47 @@ class Arrays:
         pass
 
     def end_training(self) -> tuple[int, str]:
-        return 0, repr([self._arrays[name].flat[:8].tolist() for name in self.sent])
+        if other := self._arrays.keys() ^ {*self.sent, *self.frozen}:
+            raise ValueError(f"array '{min(other)}' was added or removed in the loop; build the model before the loop")
+        for name, checksum in self._checksums(self.frozen).items():
+            if checksum != self._constants[name]:
+                raise ValueError(
+                    f"the script has changed array '{name}', which is frozen and not sent, because it was read-only or "
+                    "had integers of 2^40 or more; pass a copy from np.array(), and name such integers in not_trainable"
+                )
+        for name, first in self.ties.items():
+            if self._arrays[name] is not self._arrays[first] and len({*self._checksums([name, first]).values()}) > 1:
+                raise ValueError(
+                    f"'{name}' and '{first}' were one array when the loop began, so only one is sent, but now they "
+                    "differ; give each name an array of its own"
+                )
+        # Like the buffers of a module, statistics are those of rank 0.
+        statistics = buffers(self.views(self.sent), self.not_trainable)
+        return 0, str(hash(tuple(self._checksums([name for name in self.sent if name not in statistics]).values())))
 
     def process_group(self) -> None:
         return None
+
+    def _checksums(self, names: Collection[str]) -> dict[str, int]:
+        return {name: _checksum(self._arrays[name]) for name in names}
+
+    def _load_frozen(self, name: str, values: Array) -> None:
+        array = self._arrays[name]
+        try:
+            writeable, array.flags.writeable = array.flags.writeable, True
+        except ValueError:
+            raise ValueError(
+                f"frozen array '{name}' differs from the federation's, and its memory cannot be written; load the same "
+                "values at every site, or pass a read-only copy"
+            ) from None
+        array[...] = values
+        array.flags.writeable = writeable
+        self._constants |= self._checksums([name, *(second for second, first in self.ties.items() if first == name)])
+
+
+def _is_writable(array: Any) -> bool:
+    return isinstance(array, np.ndarray) and array.flags.writeable
+
+
+def _checksum(array: Array) -> int:
+    return section_checksum(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)

@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 import grpc
@@ -56,6 +57,9 @@ ended it. Messages that were sent prove nothing, because a proxy may have accept
 MAX_UNANSWERED = 2
 """After this number of consecutive attempts without a response, for whatever reason, the learner joins again. Some
 proxies lose the status that says that the lease has ended."""
+
+_OTHER_LAYOUT = "another layout than the federation's"
+"""Part of the refusal, in the controllers of all releases."""
 
 _BROKEN_STREAM = (grpc.aio.AioRpcError, asyncio.InvalidStateError, TimeoutError)
 
@@ -110,6 +114,9 @@ class Session:
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
         self._served = False
+        self._has_earlier_layout = False
+        self._layout_refusal = ""
+        """Why the controller has refused the learner's layout, once it tries that of an earlier release."""
 
     async def run(self) -> str:
         """Returns the reason of STOP. Raises FatalError if this learner cannot continue."""
@@ -163,7 +170,7 @@ class Session:
         """Get a lease. Returns the runner for its terms, which is the current one if they have not changed."""
         response = await self._request_lease()
         _require(self._needs, response)
-        terms = Terms.of(response)
+        terms = replace(Terms.of(response), earlier_layout=bool(self._layout_refusal))
         self._gate.accept(terms, self._log)
         if self._runner is not None and self._terms is not None:
             if terms == self._terms:
@@ -175,6 +182,7 @@ class Session:
         self._terms = terms
         prepared = await self._set_up(terms)
         _require(prepared.needs, response)
+        self._has_earlier_layout = getattr(prepared.learner, "has_earlier_layout", False) is True
         prepared = admit(prepared, self._gate)
         self._watch.patience_seconds = prepared.context.cancel_seconds
         self._warnings = prepared.context.warnings
@@ -326,6 +334,13 @@ class Session:
 
     async def _recover(self, code: grpc.StatusCode | None, words: str) -> None:
         """Wait before the next attempt. Raises FatalError if another attempt would not help."""
+        if code in REFUSALS and _OTHER_LAYOUT in words:
+            if self._has_earlier_layout and not self._layout_refusal:
+                self._log.info("trying the layout of earlier releases, because %s", words)
+                self._layout_refusal = words
+                self.lease.lost()
+                return
+            words = self._layout_refusal or words
         if code in REFUSALS:
             raise FatalError(ExitCode.REFUSED, f"the controller refused this learner: {words}")
         if (reason := explain_tls_error(words)) is not None:

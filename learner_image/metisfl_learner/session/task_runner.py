@@ -16,6 +16,7 @@ from typing import assert_never
 from metisfl.encryption.errors import EncryptionError
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.script_command import PUBLISH_FACTOR
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_learner.connection.client import ControllerClient
@@ -203,8 +204,9 @@ class TaskRunner:
         """Give a script the published model. It may first have to finish a cancelled task, or start again."""
         if not isinstance(learner := self._prepared.learner, ScriptLearner):
             return
+        learner.published = True
         try:
-            async with asyncio.timeout(self._prepared.context.cancel_seconds):
+            async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
                 await self._worker.run(lambda: learner.publish(file))
         except Exception as error:  # noqa: BLE001 - the federation has ended, and the model is stored
             self._log.error("the script did not get the published model, which is in %s: %s", file, explain(error))

@@ -153,6 +153,7 @@ def context_of(
         all_trainable=terms.all_trainable,
         wrapped_name=terms.wrapped_name,
         frozen_scales=terms.frozen_scales,
+        earlier_layout=terms.earlier_layout,
         plain_mean=terms.plain_mean,
         timeline=Timeline(terms.earlier_uids),
         tables=replace(

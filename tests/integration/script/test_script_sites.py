@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import signal
+import subprocess
 import sys
 
 import numpy as np
@@ -71,3 +73,26 @@ def test_no_process_outlives_its_learner(study, number):
     study.until(lambda: not any(map(alive, pids(study.root / "a"))))
     study.until(lambda: not list(study.root.glob("a/state/exchange-*")))
     assert not (study.root / "a" / "final.npy").exists()
+
+
+@pytest.mark.slow
+def test_a_run_fails_if_its_script_fails_after_the_loop_and_resuming_repeats_that_code(tmp_path):
+    spec = {"learner": {"command": ["python", SCRIPT]}, "learnerGroups": [{"name": "site", "replicas": 1}]}
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}}
+    (tmp_path / "federation.yaml").write_text(json.dumps(document | {"spec": spec | {"termination": {"maxRounds": 1}}}))
+
+    def metisfl(*arguments):
+        command = [sys.executable, "-m", "metisfl", *arguments]
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=300)
+
+    (tmp_path / "final.npy").mkdir()
+    failed = metisfl("run", "federation.yaml", "--output", "out", "--json")
+    assert (failed.returncode, json.loads(failed.stdout)["reason"]) == (1, "ScriptUnfinished"), failed.stderr
+    assert (tmp_path / "out/model.safetensors").exists()
+    (tmp_path / "final.npy").rmdir()
+    resumed = metisfl("run", "federation.yaml", "--output", "out", "--resume")
+    assert resumed.returncode == 0, resumed.stderr
+    assert np.load(tmp_path / "final.npy").tolist() == [1, 1, 1]
+    assert "Save the model after its loop" in " ".join(
+        metisfl("model", "export", "federation.yaml", "out").stderr.split()
+    )

@@ -18,6 +18,8 @@ from metisfl.local.folder.run_folder import RunFolder
 from metisfl.text import plural
 
 INTERRUPTED_EXIT = 130
+SCRIPT_UNFINISHED = "ScriptUnfinished"
+"""The reason of a run whose federation is complete, and whose script has not run to its end."""
 
 
 @dataclass(frozen=True)

@@ -14,10 +14,11 @@ from flwr.app import ConfigRecord, Context, Message, MessageType, Metadata, Metr
 from flwr.client import Client, NumPyClient
 from flwr.clientapp import ClientApp
 
+from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.adapters.common import metric_names, seed_generators
 from metisfl_learner.adapters.flower.kept_state import KeptState
 from metisfl_learner.adapters.flower.records import ClientRecords, FunctionRecords, Records, Reply
-from metisfl_learner.adapters.flower.weights import Model, buffers, by_name, in_dtypes_of
+from metisfl_learner.adapters.flower.weights import Model, by_name, in_dtypes_of
 from metisfl_learner.learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.training_checks import check_steps
 

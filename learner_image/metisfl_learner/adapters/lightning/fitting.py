@@ -13,6 +13,7 @@ from torch.optim.lr_scheduler import ReduceLROnPlateau
 from metisfl_learner.adapters.lightning.progress import KeptProgress
 from metisfl_learner.adapters.torch.batches import batch_size
 from metisfl_learner.adapters.torch.gradients import GradientTerm
+from metisfl_learner.adapters.torch.identities import parameters_in_state
 from metisfl_learner.adapters.torch.means import Mean, Means
 from metisfl_learner.learner import TrainingTask
 
@@ -52,7 +53,7 @@ class Fitting:
         """Parameters that never got the terms, as Lightning has seen no step of their optimisers."""
         stepped = {id(parameter) for optimizer in self._with_terms for parameter in _parameters(optimizer)}
         missed = {id(parameter) for optimizer in self._terms for parameter in _parameters(optimizer)} - stepped
-        return {name for name, parameter in module.named_parameters() if id(parameter) in missed or not stepped}
+        return {name for name, each in parameters_in_state(module).items() if id(each) in missed or not stepped}
 
     def _start(self, trainer: Any, module: Any) -> None:
         self._progress.restore(trainer)

@@ -11,6 +11,7 @@ from torch.nn.modules.dropout import _DropoutNd
 
 from metisfl.text import listed
 from metisfl_learner.adapters.torch.batches import batch_size
+from metisfl_learner.adapters.torch.identities import memory_of
 from metisfl_learner.usage import Usage
 
 _SHOWN_LAYERS = 8
@@ -68,8 +69,10 @@ def _listed(names: Collection[str]) -> str:
 
 def names_without_batch_norm(model: nn.Module) -> list[str]:
     """The names of all tensors that do not belong to a BatchNorm layer: `send` for FedBN (arXiv 2102.07623)."""
-    layers = {name for name, layer in model.named_modules(remove_duplicate=False) if isinstance(layer, _BatchNorm)}
-    return [name for name in model.state_dict() if name.rpartition(".")[0] not in layers]
+    layers = {name: each for name, each in model.named_modules(remove_duplicate=False) if isinstance(each, _BatchNorm)}
+    own = {memory_of(tensor) for layer in layers.values() for tensor in (*layer.parameters(), *layer.buffers())}
+    state = model.state_dict(keep_vars=True)
+    return [name for name in state if memory_of(state[name]) not in own and name.rpartition(".")[0] not in layers]
 
 
 def normalises_batches(model: nn.Module) -> bool:

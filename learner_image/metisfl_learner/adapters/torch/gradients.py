@@ -37,12 +37,12 @@ class ProximalTerm:
 
 
 class Correction:
-    """SCAFFOLD's correction of the gradients, c − c_i, for a module's parameters by name."""
+    """SCAFFOLD's correction of the gradients, c − c_i, for parameters by name."""
 
-    def __init__(self, module: nn.Module, correction: Mapping[str, Array]) -> None:
+    def __init__(self, parameters: Mapping[str, nn.Parameter], correction: Mapping[str, Array]) -> None:
         self._corrections = [
             (parameter, torch.tensor(correction[name]).to(parameter.dtype).to(parameter.device))
-            for name, parameter in module.named_parameters()
+            for name, parameter in parameters.items()
             if name in correction
         ]
 

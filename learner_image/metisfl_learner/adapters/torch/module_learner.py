@@ -16,14 +16,17 @@ from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.torch import quantized
 from metisfl_learner.adapters.torch import weights as state
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, class_names, labels_of
+from metisfl_learner.adapters.torch.checksums import changed, checksums
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradients import Correction, GradientTerm, ProximalTerm
+from metisfl_learner.adapters.torch.identities import parameters_in_state
 from metisfl_learner.adapters.torch.personal import PersonalTensors
-from metisfl_learner.adapters.torch.sending import Send, roles
+from metisfl_learner.adapters.torch.sending import Send, constant_tensors, loading_warning, roles, sending_warnings
 from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
 from metisfl_learner.members import declare
+from metisfl_learner.training_checks import warn_of_earlier_layout
 
 _WITH_WEIGHTS = ("initial_weights", "train", "evaluate", "frozen_weights", "load_frozen_weights", "export_model")
 
@@ -54,10 +57,20 @@ class ModuleLearner(Learner):
             raise ValueError("there are no training examples")
         quantized.keep_format(model)
         send = send if isinstance(send, str) else own_patterns(send, model)
-        self._roles = roles(model, send, frozen_scales=context.frozen_scales)
+        current, earlier = (
+            roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=each) for each in (False, True)
+        )
+        self._roles = earlier if context.earlier_layout else current
+        self.has_earlier_layout = current != earlier
+        if context.earlier_layout:
+            warn_of_earlier_layout(context)
+        for warning in sending_warnings(model):
+            context.warn(*warning)
+        self._constants: dict[str, int] | None = None
+        """The checksums of the tensors that training must not change."""
         self._tensor_names = names = self._sent_names()
         declare(self, "ties", {names.of(name): names.of(first) for name, first in self._roles.ties.items()})
-        self.not_trainable = [names.of(name) for name in state.not_trainable(model) if name in self._roles.sent]
+        self.not_trainable = [names.of(name) for name in self._roles.not_trainable]
         self._personal = self._personal_tensors()
         self._loader_position = KeptArrays(context, "loader-position")
         self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
@@ -77,7 +90,8 @@ class ModuleLearner(Learner):
                 f"this site has another quantised base than the federation, whose model lacks '{scales[0]}'; load the "
                 "same base model with the same quantisation at every site"
             )
-        state.load(self.model, self._tensor_names.own(weights))
+        self._load_tensors(weights)
+        self._constants = None
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._training_batch_size = self._train.size(task)
@@ -86,7 +100,7 @@ class ModuleLearner(Learner):
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         if personal := self._roles.personal:
             raise ValueError(f"'{personal[0]}' is trained at each site and not sent, so the model is incomplete")
-        state.load(self.model, self._tensor_names.own(weights))
+        self._load_tensors(weights)
         export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
 
     def _export_batch(self) -> Any:
@@ -100,6 +114,8 @@ class ModuleLearner(Learner):
         seed = torch.manual_seed if torch.accelerator.is_available() else torch.default_generator.manual_seed
         seed(seed_generators(self.context, task))
         self._load(weights)
+        if self._constants is None:
+            self._constants = checksums(constant_tensors(self.model, self._roles))
         self._training_batch_size = self._train.size(task)
         if task.steps and isinstance(self._train, LoaderBatches):
             # The position is stored because learners miss rounds, and some protocols vary the number of steps.
@@ -110,6 +126,14 @@ class ModuleLearner(Learner):
             yield self._train.for_training(task, 0)
         if self._personal is not None:
             self._personal.keep()
+        if self._constants and (
+            names := changed(self._constants, checksums(constant_tensors(self.model, self._roles)))
+        ):
+            self.context.warn(
+                "FrozenTensorChanged",
+                f"training has changed '{names[0]}', which is frozen and not sent in each round, so the metrics are "
+                "not those of the published model; pass send='all'",
+            )
 
     @contextmanager
     def _during_evaluation(self, weights: Weights) -> Iterator[None]:
@@ -126,12 +150,14 @@ class ModuleLearner(Learner):
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> Iterator[GradientTerm]:
         """What the task adds to the gradients of these parameters. Personal ones have no global value to stay near."""
         chosen = {id(parameter) for parameter in parameters}
-        sent = {name: p for name, p in self.model.named_parameters() if id(p) in chosen and name in self._roles.sent}
+        in_state = parameters_in_state(self.model)
+        first_names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}
+        sent = {name: in_state[name] for identity, name in first_names.items() if identity in chosen}
         if task.proximal_mu:
             yield ProximalTerm(sent.values(), task.proximal_mu)
         if task.correction is not None:
             correction = self._tensor_names.own(task.correction)
-            yield Correction(self.model, {name: correction[name] for name in sent if name in correction})
+            yield Correction(sent, correction)
 
     def _weights(self) -> Weights:
         return self._tensor_names.sent(state.weights_of(self.model, self._roles.sent))
@@ -140,8 +166,12 @@ class ModuleLearner(Learner):
         """The same in the module's own memory. They change with the module, so the user's code must not get them."""
         return self._tensor_names.sent(state.views_of(self.model, self._roles.sent))
 
+    def _load_tensors(self, weights: Weights) -> None:
+        if differing := state.load(self.model, self._tensor_names.own(weights)):
+            self.context.warn(*loading_warning(differing[0]))
+
     def _load(self, weights: Weights) -> None:
-        state.load(self.model, self._tensor_names.own(weights))
+        self._load_tensors(weights)
         if self._personal is not None:
             self._personal.restore()
 

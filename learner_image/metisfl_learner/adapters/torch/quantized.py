@@ -9,11 +9,12 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from itertools import chain
 from typing import Any
 
 import torch
 from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.identities import parameters_in_state
 
 
 def is_packed(parameter: object) -> bool:
@@ -37,17 +38,17 @@ def scale_names(model: nn.Module, names: Iterable[str]) -> list[str]:
     """Those of `names` that are scales, or other descriptions of a quantised weight."""
     if "bitsandbytes" not in sys.modules:  # saves other models a pass over their parameters in each task
         return []
-    packed = {name for name, p in model.named_parameters(remove_duplicate=False) if is_packed(p)}
-    tensors = chain(model.named_parameters(remove_duplicate=False), model.named_buffers(remove_duplicate=False))
-    registered = {name for name, _ in tensors}
-    return [name for name in names if name not in registered and _weight_of(name) in packed]
+    parameters = parameters_in_state(model)
+    packed = {name for name, parameter in parameters.items() if is_packed(parameter)}
+    registered = {*parameters, *(name for name, _ in model.named_buffers(remove_duplicate=False))}
+    return [name for name in names if name not in registered and weight_of(name) in packed]
 
 
 def load_scales(model: nn.Module, scales: Mapping[str, Tensor]) -> None:
     """Raises ValueError if the model does not have these values afterwards."""
     by_weight: dict[str, dict[str, Tensor]] = defaultdict(dict)
     for name, tensor in scales.items():
-        by_weight[_weight_of(name)][name] = tensor
+        by_weight[weight_of(name)][name] = tensor
     for weight, tensors in by_weight.items():
         layer_name = weight.rpartition(".")[0]
         layer, prefix = model.get_submodule(layer_name), f"{layer_name}." if layer_name else ""
@@ -70,7 +71,7 @@ def _load_into(layer: Any, tensors: Mapping[str, Tensor]) -> None:
         own["SCB"].copy_(tensors["SCB"])
 
 
-def _weight_of(name: str) -> str:
+def weight_of(name: str) -> str:
     """The weight that a scale belongs to: "layer.weight" for "layer.weight.absmax" and for "layer.SCB"."""
     layer, found, _ = f".{name}".rpartition(".weight.")
     return f"{layer if found else f'.{name}'.rpartition('.')[0]}.weight"[1:]

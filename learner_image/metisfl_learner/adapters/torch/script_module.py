@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -12,28 +11,43 @@ import torch
 from torch import nn
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
+from metisfl_learner.adapters.torch import quantized
 from metisfl_learner.adapters.torch import weights as state
-from metisfl_learner.adapters.torch.sending import Send, roles
+from metisfl_learner.adapters.torch.checksums import changed, checksums
+from metisfl_learner.adapters.torch.identities import parameters_in_state, parameters_outside_state
+from metisfl_learner.adapters.torch.sending import Send, constant_tensors, loading_warning, roles, sending_warnings
 from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names, unwrapped
 from metisfl_learner.learner import Weights
 
 _SHARDED = {"DTensor", "ShardedTensor", "FlatParameter", "FullyShardedDataParallel", "FSDPModule", "DeepSpeedEngine"}
-_SAMPLED_VALUES = 256
 
 
 class ScriptModule:
     """Implements `metisfl_learner.script.models.Model`. Names are those without wrappers."""
 
-    def __init__(self, model: nn.Module, send: Send) -> None:
+    def __init__(self, model: nn.Module, send: Send, *, evaluator: bool = False, earlier_layout: bool = False) -> None:
         _require_whole(model)
         self._module = module = unwrapped(model)
         self._names = names = SentNames(plain_names(module))
-        self._roles = found = roles(module, send if isinstance(send, str) else own_patterns(send, module))
+        quantized.keep_format(module)
+        send = send if isinstance(send, str) else own_patterns(send, module)
+        current, earlier = (roles(module, send, earlier_layout=each) for each in (False, True))
+        self._roles = found = earlier if earlier_layout else current
+        if evaluator and found.personal:
+            raise ValueError(
+                f"'{found.personal[0]}' is trained and not sent, so an evaluator has no values for it: send it, or use "
+                "no evaluators"
+            )
+        self.has_earlier_layout = current != earlier
         self.sent: Sequence[str] = [names.of(name) for name in found.sent]
         self.frozen: Sequence[str] = [names.of(name) for name in found.frozen]
-        self.not_trainable: Sequence[str] = [names.of(n) for n in state.not_trainable(module) if n in found.sent]
+        self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
-        self._before: dict[str, bytes] = {}
+        self.warnings = dict(sending_warnings(module))
+        self._constants = checksums(constant_tensors(module, found))
+        self._known = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
+        """Whether each parameter needed a gradient when the loop began."""
+        self._before: dict[str, int] = {}
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
 
@@ -41,7 +55,10 @@ class ScriptModule:
         return self._names.sent(state.views_of(self._module, self._names.own(dict.fromkeys(names))))
 
     def load(self, weights: Weights) -> None:
-        state.load(self._module, self._names.own(weights))
+        if differing := state.load(self._module, self._names.own(weights)):
+            self.warnings.update([loading_warning(differing[0])])
+        if not weights.keys().isdisjoint(self.frozen):
+            self._constants = checksums(constant_tensors(self._module, self._roles))
 
     @contextmanager
     def evaluating(self) -> Iterator[None]:
@@ -50,50 +67,54 @@ class ScriptModule:
         self._module.eval()
         with torch.random.fork_rng({p.device.index for p in self._module.parameters() if p.is_cuda}):
             yield
+        self._module.train(modes[0][1])  # Layers may do more than set a flag; those of loralib unmerge their adapter.
         for layer, training in modes:
             layer.training = training
 
     def begin_training(self) -> None:
-        self._before = self._samples()
+        self._before = checksums(self._trained())
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))
 
     def end_training(self) -> tuple[int, str]:
         self._hook.remove()
         _require_whole(self._module)
-        after, parameters = self._samples(), dict(self._module.named_parameters())
-        changed = {name for name in after if after[name] != self._before.get(name)}
-        if added := after.keys() - self._before.keys():
-            raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
-        if thawed := changed.intersection(self._roles.frozen):
-            raise ValueError(
-                f"parameter '{min(thawed)}' needed no gradient when the loop began, so it is not sent, but training "
-                "has changed it; pass send='all'"
-            )
+        parameters = dict(self._module.named_parameters())
+        self._require_same_roles(parameters)
+        after = checksums(self._trained())
         own = {id(parameter) for parameter in parameters.values()}
         held = {each: {id(p) for group in each.param_groups for p in group["params"]} for each in self._steps}
         stepped: set[int] = set().union(*held.values())
-        copied = [name for name in changed if parameters[name].requires_grad and id(parameters[name]) not in stepped]
+        copied = [name for name in changed(self._before, after) if id(parameters[name]) not in stepped]
         if copied and stepped - own:
             raise ValueError(
                 f"the optimiser does not update parameter '{min(copied)}' but other tensors, such as float32 master "
                 "weights, which would ignore the global model; give it the model's parameters, and use torch.autocast"
             )
         steps = max((count for each, count in self._steps.items() if held[each] & own), default=0)
-        return steps, hashlib.sha256(b"".join(after.get(name, b"") for name in self._roles.sent)).hexdigest()
+        in_state = parameters_in_state(self._module)
+        sent = {id(in_state[name]) for name in self._roles.sent if name in in_state}
+        return steps, str(hash(tuple(value for name, value in after.items() if id(parameters[name]) in sent)))
 
     def process_group(self) -> tuple[int, int] | None:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             return torch.distributed.get_rank(), torch.distributed.get_world_size()
         return None
 
-    def _samples(self) -> dict[str, bytes]:
-        """Evenly spaced values of each parameter, which show whether it has changed without a copy of the model."""
-        samples = {}
-        for name, parameter in self._module.named_parameters():
-            values = parameter.data.reshape(-1)[:: parameter.numel() // _SAMPLED_VALUES | 1]
-            samples[name] = values.cpu().double().numpy().tobytes()
-        return samples
+    def _trained(self) -> dict[str, nn.Parameter]:
+        return {name: parameter for name, parameter in self._module.named_parameters() if parameter.requires_grad}
+
+    def _require_same_roles(self, parameters: Mapping[str, nn.Parameter]) -> None:
+        """Raises ValueError if training has changed anything that is not sent, other than personal tensors."""
+        if added := parameters.keys() - self._known.keys():
+            raise ValueError(f"parameter '{min(added)}' was added during training; build the model before the loop")
+        outside = parameters_outside_state(self._module)
+        watched = constant_tensors(self._module, self._roles) | {n: p for n, p in outside.items() if not self._known[n]}
+        if thawed := changed(self._constants, checksums(watched)):
+            raise ValueError(
+                f"'{min(thawed)}' needed no gradient when the loop began, so it is not sent, but the script has "
+                "changed it; pass send='all'"
+            )
 
 
 def _require_whole(model: nn.Module) -> None:

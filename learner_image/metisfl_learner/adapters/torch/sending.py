@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Literal, TypeAlias
 
-from torch import nn
+import torch
+from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.quantized import scale_names
-from metisfl_learner.adapters.torch.weights import tied_names
+from metisfl_learner.adapters.torch.identities import parameters_in_state, parameters_outside_state
+from metisfl_learner.adapters.torch.quantized import scale_names, weight_of
+from metisfl_learner.adapters.torch.weights import not_trainable, tied_names
+from metisfl_learner.training_checks import has_large_integers
 
 Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
 """`"trainable"`: parameters that need a gradient, and buffers, such as the statistics of BatchNorm. Or the names of the
@@ -33,13 +36,23 @@ class TensorRoles:
     ties: Mapping[str, str]
     """Of those that are sent or frozen: from each second name of a tensor to its first."""
 
+    not_trainable: tuple[str, ...]
+    """Of those that are sent: buffers, and parameters that need no gradient."""
 
-def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True) -> TensorRoles:
-    """`frozen_scales`: as in `LearnerContext`. Raises ValueError when `send` fits no tensor."""
-    names, ties = list(module.state_dict(keep_vars=True)), tied_names(module)
-    constant = {name for name, p in module.named_parameters(remove_duplicate=False) if not p.requires_grad}
+
+def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_layout: bool = False) -> TensorRoles:
+    """The keywords are as in `LearnerContext`. Raises ValueError when `send` fits no tensor."""
+    state = module.state_dict(keep_vars=True)
+    names, ties = list(state), tied_names(module)
+    parameters = (
+        dict(module.named_parameters(remove_duplicate=False)) if earlier_layout else parameters_in_state(module)
+    )
+    constant = {name for name, parameter in parameters.items() if not parameter.requires_grad}
+    if send == "trainable" and not earlier_layout:
+        constant.update(name for name, value in state.items() if _is_rounded_by_mean(value))
     if frozen_scales:
-        constant.update(scale_names(module, names))
+        scales = scale_names(module, names)
+        constant.update(name for name in scales if not earlier_layout or weight_of(name) in parameters)
     # A tensor with two names is sent if one of them is.
     chosen = {ties.get(name, name) for name in _chosen(names, constant, send)}
     sent = [name for name in names if ties.get(name, name) in chosen]
@@ -50,7 +63,40 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True) -> Tenso
         frozen=tuple(name for name in rest if name in constant),
         personal=tuple(personal),
         ties={name: first for name, first in ties.items() if name not in personal},
+        not_trainable=tuple(name for name in not_trainable(module, parameters) if ties.get(name, name) in chosen),
     )
+
+
+def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:
+    """Those that training must not change: frozen ones, and parameters outside of the state that need no gradient."""
+    state, parameters = module.state_dict(keep_vars=True), parameters_in_state(module)
+    scales = set(scale_names(module, found.frozen))
+    frozen = {name: parameters.get(name, state[name]) for name in found.frozen if name not in scales}
+    outside = {name: p for name, p in parameters_outside_state(module).items() if not p.requires_grad}
+    return outside | {name: tensor for name, tensor in frozen.items() if name not in found.ties}
+
+
+def sending_warnings(module: nn.Module) -> Iterator[tuple[str, str]]:
+    """Reasons and messages."""
+    if names := [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]:
+        message = (
+            f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
+            "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send"
+        )
+        yield "ParameterNotInState", message
+
+
+def loading_warning(name: str) -> tuple[str, str]:
+    """For a name that `weights.load` has returned."""
+    message = (
+        f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
+        "those of another model; check the model's code for loading, and keep tensors at the site with send"
+    )
+    return "GlobalModelIgnored", message
+
+
+def _is_rounded_by_mean(value: object) -> bool:
+    return isinstance(value, Tensor) and value.dtype == torch.int64 and has_large_integers(value.cpu().numpy())
 
 
 def _chosen(names: list[str], constant: set[str], send: Send) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.torch.identities import memory_of
 from metisfl_learner.adapters.torch.quantized import load_scales, scale_names
 from metisfl_learner.learner import Weights
 
@@ -27,18 +28,38 @@ def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
     return {name: _array(name, state[name]) for name in names}
 
 
-def load(module: nn.Module, weights: Weights) -> None:
-    """Copy arrays into the module, wherever that is. Tensors without an array stay as they are."""
-    prepare = _writable if all(map(_only_copies, module.modules())) else np.copy
+def load(module: nn.Module, weights: Weights) -> list[str]:
+    """Copy arrays into the module, wherever that is. Tensors without an array stay as they are.
+
+    Returns the names of the tensors that the module's own code for loading has given other values. Raises ValueError if
+    the module does not accept a name of its own state, and the tensor cannot be found either.
+    """
+    only_copies = all(map(_only_copies, module.modules()))
+    prepare = _writable if only_copies else np.copy
     tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}
     load_scales(module, {name: tensors.pop(name) for name in scale_names(module, tensors)})
-    module.load_state_dict(tensors, strict=False)
+    unexpected = getattr(module.load_state_dict(dict(tensors), strict=False), "unexpected_keys", ())
+    if only_copies and not unexpected:
+        return []
+    given = {name: _tensor(_writable(np.asarray(weights[name]))) for name in tensors}
+    if not unexpected:
+        return _differing(module, given)
+    # state_dict() renames its keys, as in many LoRA scripts. Its tensors still share the memory of the module's.
+    with torch.no_grad():
+        for name, target in module.state_dict().items():
+            if name in given and isinstance(target, Tensor):
+                target.copy_(given[name])
+    if missed := _differing(module, given):
+        raise ValueError(
+            f"the global model cannot be loaded into '{missed[0]}': load_state_dict() does not accept this name, and "
+            "state_dict() returns a copy; change state_dict() only when you save the model"
+        )
+    return []
 
 
-def not_trainable(module: nn.Module) -> list[str]:
+def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> list[str]:
     """Names of buffers, such as the running statistics of BatchNorm, and of parameters that need no gradient."""
-    trainable = {name for name, p in module.named_parameters(remove_duplicate=False) if p.requires_grad}
-    return [name for name in module.state_dict() if name not in trainable]
+    return [name for name in module.state_dict() if name not in parameters or not parameters[name].requires_grad]
 
 
 def tied_names(module: nn.Module) -> dict[str, str]:
@@ -54,10 +75,27 @@ def tied_names(module: nn.Module) -> dict[str, str]:
     return tied
 
 
+def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:
+    """The names under which the module's state does not have these values."""
+    state = {name: value for name, value in module.state_dict().items() if name in given and isinstance(value, Tensor)}
+    # A lossy codec can give the names of a tied tensor different values, of which it can only have one.
+    arrived = {memory_of(value) for name, value in state.items() if _equal(value, given[name])}
+    return [name for name, value in state.items() if memory_of(value) not in arrived]
+
+
+def _equal(own: Tensor, given: Tensor) -> bool:
+    """Except for rounding, because the state may have wider copies of bfloat16 or float16 parameters."""
+    own, given = own.cpu(), given.to(own.dtype).reshape(own.shape)
+    if torch.equal(own, given):
+        return True
+    narrowed = (given.to(dtype).to(own.dtype) for dtype in (own.dtype, torch.float32, torch.bfloat16, torch.float16))
+    return own.is_floating_point() and any(torch.allclose(own, each, 0, 0, equal_nan=True) for each in narrowed)
+
+
 def _only_copies(module: nn.Module) -> bool:
     """Whether it loads its state with PyTorch's own code. Other code might keep or change the tensors that it gets."""
     methods = (getattr(module, name) for name in ("load_state_dict", "_load_from_state_dict", "set_extra_state"))
-    hooks = getattr(module, "_load_state_dict_pre_hooks", True)
+    hooks = getattr(module, "_load_state_dict_pre_hooks", True) or getattr(module, "_load_state_dict_post_hooks", True)
     return not hooks and all(getattr(method, "__module__", "").startswith("torch.nn.modules.") for method in methods)
 
 

@@ -1,0 +1,56 @@
+"""A federation that began when parameters were found by their names continues with its layout."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from metisfl_learner.exits import FatalError
+from tests.integration.in_process import controller, federation, learn
+
+pytest.importorskip("torch")
+
+
+def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_path):
+    from metisfl_learner.adapters.torch import TorchLearner
+    from tests.unit.learner.adapters.test_torch_identities import DATA, checkpoint_wrapper, network
+
+    learners = []
+
+    class Upgraded(TorchLearner):
+        def __init__(self, context):
+            super().__init__(context, network(checkpoint_wrapper), DATA, DATA, send="trainable")
+            learners.append(self)
+
+    class Earlier(Upgraded):
+        def __init__(self, context):
+            super().__init__(replace(context, earlier_layout=True))
+
+        def train(self, weights, task):
+            if task.round == 2:
+                raise RuntimeError("the site is shut down for its upgrade")
+            return super().train(weights, task)
+
+    class Other(TorchLearner):
+        def __init__(self, context):
+            super().__init__(context, network(checkpoint_wrapper).double(), DATA, DATA, send="trainable")
+
+        def check_one_batch(self):
+            pass
+
+    async def run(learner_class):
+        async with controller(tmp_path, federation(1, 3)) as addresses:
+            await learn(addresses["grpc"], 0, learner_class, tmp_path)
+
+    with pytest.raises(FatalError, match="shut down"):
+        asyncio.run(run(Earlier))
+    # The names that release 0.3.0 declares for this model.
+    statistics = ["0.1.running_mean", "0.1.running_var", "0.1.num_batches_tracked"]
+    assert learners[0].not_trainable == ["0.0.weight", "0.0.bias", "0.1.weight", "0.1.bias", *statistics]
+    with pytest.raises(FatalError, match="another layout"):
+        asyncio.run(run(Other))
+    asyncio.run(run(Upgraded))
+    assert [each.not_trainable for each in learners[1:]] == [statistics, learners[0].not_trainable]
+    assert learners[-1].context.timeline.now.version == 3
