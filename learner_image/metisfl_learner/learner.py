@@ -73,6 +73,13 @@ class PartitionPlace:
     count: int
 
 
+@dataclass
+class Layouts:
+    """For adapters, which set `differ` if `LearnerContext.earlier_layout` changes the tensors that they declare."""
+
+    differ: bool = False
+
+
 @dataclass(frozen=True)
 class LearnerContext:
     """Information for a learner about its place in the federation."""
@@ -115,7 +122,9 @@ class LearnerContext:
 
     earlier_layout: bool = field(default=False, kw_only=True)
     """For adapters: declare tensors as release 0.3 did, which found parameters by their names. It is set if the
-    controller has refused the layout of an adapter whose attribute `has_earlier_layout` is true."""
+    controller has refused the layout of an adapter, and `layouts` says that the two differ."""
+
+    layouts: Layouts = field(default_factory=Layouts, repr=False, compare=False, kw_only=True)
 
     plain_mean: bool = field(default=False, kw_only=True)
     """Every version is a mean of the learners' models, so `not_trainable` has no effect on it."""

@@ -174,7 +174,7 @@ class WarningReason(StrEnum):
     # Learners: scripts
 
     SCRIPT_RESTARTED = "ScriptRestarted"
-    """A script was started again, so its optimiser and schedule begin anew unless it resumes from a checkpoint."""
+    """A script was started again, so its optimiser and schedule begin anew, because it does not keep them."""
     SCRIPT_HANGS = "ScriptHangs"
     """A script did not finish a cancelled task within parameter cancelSeconds, and was stopped."""
     SCRIPT_SETTINGS_IGNORED = "ScriptSettingsIgnored"

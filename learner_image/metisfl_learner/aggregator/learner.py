@@ -65,7 +65,7 @@ class Aggregator(Learner):
         all_trainable = context.earlier_layout or (context.all_trainable and "flower" in tensors.frameworks)
         untrained = set() if all_trainable else set(tensors.not_trainable)
         # A script with arrays declares no statistics if it is connected to such a parent itself.
-        self.has_earlier_layout = context.all_trainable and "script" in tensors.frameworks and bool(untrained)
+        context.layouts.differ = context.all_trainable and "script" in tensors.frameworks and bool(untrained)
         self.not_trainable = {name for name, sent_as in tensors.sent_as.items() if sent_as in untrained}
         # Earlier releases removed a group's version 0 like any other old version.
         self.has_untrained_weights = any(model.version == 0 for model in self._group.call(self._controller.models))

@@ -6,11 +6,12 @@ learner's process and starts the script. Both sides only share a folder, see `ex
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from metisfl_learner.script.exchange import Exchange, ScriptContext
-from metisfl_learner.script.loop import Epoch, Evaluate, Loop
+from metisfl_learner.script.keeping import Kept
+from metisfl_learner.script.loop import Epoch, Evaluate, Loop, refusals
 
 __all__ = ["Epoch", "ScriptContext", "context", "federate", "rounds"]
 
@@ -25,6 +26,7 @@ def rounds(
     send: str | Collection[str] = "trainable",
     alone: int = 1,
     not_trainable: Collection[str] = (),
+    keep: Iterable[Any] | None = None,
 ) -> Iterator[Epoch]:
     """Replaces `range(epochs)` in a training loop. A round begins with the global model in `model`, runs the loop's
     body `training.epochs` times, and sends the model. After the loop, `model` is the published version.
@@ -38,25 +40,38 @@ def rounds(
     - `alone`: the number of epochs outside of a federation.
     - `not_trainable`: for a dictionary, the names of arrays that no optimiser trains. Codecs do not round them, and
       server optimisers only average them. The statistics of BatchNorm are recognised by their usual names.
+    - `keep`: what a restarted script continues with, such as `[optimizer, scheduler]`: objects with `state_dict()`,
+      generators of random numbers, and dictionaries. Personal tensors and the global generators are then kept too.
 
     Raises ValueError for what cannot be federated, such as sharded weights, and SystemExit if the federation ends
     without a published model.
     """
     if (exchange := Exchange.of_script()) is None:
         return (Epoch(index, index + 1) for index in range(alone))
-    return Loop(exchange, evaluate).run(model, send, examples, test_examples, batch_size, None, not_trainable)
+    with refusals(exchange):
+        kept = None if keep is None else Kept(keep, exchange.read_settings())
+    return Loop(exchange, evaluate, kept).run(model, send, examples, test_examples, batch_size, None, not_trainable)
 
 
-def federate(trainer: Any) -> None:
-    """Let one `trainer.train()` of Transformers or TRL span all rounds. Its optimiser, schedule and order of the data
-    continue from round to round. Outside of a federation, it does nothing.
+def federate(trainer: Any, *, keep: bool = True) -> None:
+    """Let one `trainer.train()` of Transformers or TRL, or one `trainer.fit()` of Lightning, span all rounds. Its
+    optimiser, schedule and order of the data continue from round to round. Outside of a federation, it does nothing.
 
-    Raises ValueError for FSDP, DeepSpeed, `load_best_model_at_end` and data sets without a length.
+    `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
+
+    Raises ValueError for what would ignore or replace the global model, such as DeepSpeed and `load_best_model_at_end`,
+    and for data sets without a length.
     """
-    if (exchange := Exchange.of_script()) is not None:
+    if (exchange := Exchange.of_script()) is None:
+        return
+    if hasattr(trainer, "fit_loop"):
+        from metisfl_learner.script.lightning_trainer import add_rounds
+
+        add_rounds(trainer, exchange, keep=keep)
+    else:
         from metisfl_learner.script.trainer import Rounds
 
-        trainer.add_callback(Rounds(trainer, exchange))
+        trainer.add_callback(Rounds(trainer, exchange, keep=keep))
 
 
 def context() -> ScriptContext:

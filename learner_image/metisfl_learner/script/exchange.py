@@ -62,12 +62,18 @@ class ScriptContext:
 
 @dataclass(frozen=True)
 class Settings:
-    """What the loop needs to know before it describes the model. The fields are those of `LearnerContext`, and the
+    """What the loop needs to know before it describes the model. The first fields are those of `LearnerContext`. The
     defaults stand for a learner of a release without this file."""
 
     evaluator: bool = False
     all_trainable: bool = False
     earlier_layout: bool = True
+    states: str = ""
+    """The folder of the script's kept states; empty if it cannot keep any."""
+    initial_state: str = ""
+    """The name under which it saves its state before the first round."""
+    current_state: str = ""
+    """The name of the state that it continues with; empty if there is none yet."""
 
 
 @dataclass(frozen=True)

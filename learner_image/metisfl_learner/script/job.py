@@ -10,6 +10,7 @@ import sys
 import tempfile
 import time
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from metisfl.script_command import Command
@@ -29,6 +30,7 @@ from metisfl_learner.script.exchange import (
     request_name,
     warnings_name,
 )
+from metisfl_learner.script.kept_states import KeptStates
 
 _STATUS_SECONDS = 10.0
 """How long a script that has left its loop may take to exit. Its status shows whether it has crashed."""
@@ -45,7 +47,7 @@ class ScriptError(ConfidentialError):
 class Job:
     """Methods raise ScriptError, after which the job is stopped, and OSError."""
 
-    def __init__(self, command: Command, context: LearnerContext) -> None:
+    def __init__(self, command: Command, context: LearnerContext, states: KeptStates | None = None) -> None:
         """Start the command."""
         self._context = context
         self._number = 0
@@ -60,7 +62,13 @@ class Job:
         self.exchange.alive.touch()
         place = context.learner_id, context.federation, dict(context.parameters), context.partition
         self.exchange.write_context(ScriptContext(*place, context.state_dir, context.evaluator))
-        self.exchange.write_settings(Settings(context.evaluator, context.all_trainable, context.earlier_layout))
+        self.settings = Settings(context.evaluator, context.all_trainable, context.earlier_layout)
+        if states is not None and states.root is not None and not context.evaluator:
+            current = name if states.exists(name := states.current()) else ""
+            self.settings = replace(
+                self.settings, states=str(states.root), initial_state=states.initial, current_state=current
+            )
+        self.exchange.write_settings(self.settings)
         variables = {"PATH": path, LearnerVariable.EXCHANGE_DIR: str(self.exchange.folder)}
         self._keeper = subprocess.Popen(
             [sys.executable, "-I", "-S", keeper.__file__, self.exchange.folder, *command.arguments],

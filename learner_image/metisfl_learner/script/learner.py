@@ -27,6 +27,7 @@ from metisfl_learner.learner import (
 )
 from metisfl_learner.script.exchange import PROTOCOL, Message, Tensors
 from metisfl_learner.script.job import Job, ScriptError, described_status
+from metisfl_learner.script.kept_states import KeptStates
 from metisfl_learner.training_checks import check_steps, warn_of_earlier_layout
 
 DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE = 32, 0.05
@@ -55,7 +56,8 @@ class ScriptLearner(Learner):
         self.published = False
         """Whether the site has the published model, so that the script must get it and finish."""
         self._ended = False
-        self._job = Job(command, context)
+        self._states = KeptStates(context)
+        self._start()
         ScriptLearner._current = self
         atexit.register(self._close)
         self._described = described = self._job.description(Progress())
@@ -63,10 +65,11 @@ class ScriptLearner(Learner):
             raise self._job.failure("the script imports another release of metisfl; install that of the learner")
         self.train_examples, self.test_examples = described["examples"], described["test_examples"]
         self.not_trainable, self.ties = described["not_trainable"], described["ties"]
-        self.has_earlier_layout: bool = described.get("has_earlier_layout", False)
+        context.layouts.differ = described.get("has_earlier_layout", False)
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
-        if self.has_earlier_layout and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
+        if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
             warn_of_earlier_layout(context)
+        self._keeps: bool = described.get("keeps", False)
         self.smallest_batch: int | None = described["smallest_batch"]
         """As the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])
@@ -104,6 +107,9 @@ class ScriptLearner(Learner):
         epochs = 1 if task.steps else task.epochs
         settings = {"steps": task.steps, "learningRate": task.learning_rate, "seed": task.seed}
         request = {"kind": "train", "round": task.round, "epochs": epochs, "settings": settings}
+        request["save"] = state = self._states.new_name(task.round)
+        if self._must_rewind():
+            self._job.stop()
         first, *others = self._ask(request, weights, f"in round {task.round}", task.progress)
         if any(other["digest"] != first["digest"] for other in others):
             raise self._job.failure(
@@ -120,6 +126,8 @@ class ScriptLearner(Learner):
                 task.usage.add_next(each, self.train_examples)
         trained = self._read(Tensors.TRAINED, self._described["sent"])
         check_steps(self, task, weights, trained)
+        if self._keeps:
+            self._keep(state, trained)
         return TrainingResult(
             trained,
             self.train_examples,
@@ -166,6 +174,8 @@ class ScriptLearner(Learner):
 
     def _ask(self, request: Message, weights: Weights, when: str, progress: Progress) -> list[Message]:
         request = request | self._provide(weights, progress)
+        if request["kind"] == "train":
+            self._untrained_state = None
         replies = self._job.ask(request, when, progress)
         if progress.cancelled:
             raise TaskCancelled
@@ -182,12 +192,28 @@ class ScriptLearner(Learner):
         frozen, self._frozen_pending = self._frozen_pending, False
         if frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
-        return {"frozen": frozen}
+        return {"frozen": frozen, "restore": self._states.current() if self._keeps else ""}
+
+    def _start(self) -> None:
+        self._job = Job(self._command, self.context, self._states)
+        self._untrained_state: str | None = self._job.settings.current_state or self._states.initial
+        """The kept state that the script has begun with; None once it has trained."""
+
+    def _must_rewind(self) -> bool:
+        """Whether a Trainer has to start again to train from the right state, as it has when a round is repeated."""
+        return not self._described.get("rewinds", True) and self._untrained_state not in (None, self._states.current())
+
+    def _keep(self, name: str, trained: Weights) -> None:
+        """The state after a diverged training is not kept, because its NaN would spoil all later rounds."""
+        if all(np.isfinite(array).all() for array in trained.values()):
+            self._states.commit(name)
+        else:
+            self._untrained_state = ""
 
     def _restart(self, progress: Progress) -> None:
         self._job.close()
         self._warn_of_restart()
-        self._job = Job(self._command, self.context)
+        self._start()
         if self._job.description(progress) | {"ranks": 0} != self._described | {"ranks": 0}:
             raise self._job.failure("the restarted script has other tensors or examples; start the learner again")
         self._frozen_pending = bool(self._frozen)
@@ -200,10 +226,13 @@ class ScriptLearner(Learner):
         self._job.exchange.write_tensors(kind, {name: weights[name] for name in weights if name not in self.ties})
 
     def _warn_of_restart(self) -> None:
+        if self._keeps and self._states.exists(self._states.current()):
+            self.context.logger.info("the script starts again, and continues with its kept state")
+            return
         self.context.warn(
             "ScriptRestarted",
-            "the script was started again, so its optimiser and schedule begin anew unless it resumes from a "
-            "checkpoint of its own",
+            "the script was started again, so its optimiser and schedule begin anew; to continue them, pass "
+            "keep=[optimizer, scheduler] to script.rounds()",
         )
 
     def _warn_of_ignored(self, task: TrainingTask, reply: Message) -> None:

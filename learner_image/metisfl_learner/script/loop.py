@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from numbers import Integral
@@ -29,6 +29,7 @@ from metisfl_learner.script.exchange import (
     request_name,
     warnings_name,
 )
+from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.models import Model, model_of, place_of
 
 Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
@@ -105,10 +106,12 @@ class Epoch(int):
 class Loop:
     """Runs in every rank. Ranks wait for files and not in a collective, whose time-out may be shorter than a round."""
 
-    def __init__(self, exchange: Exchange, evaluate: Evaluate | None) -> None:
+    def __init__(self, exchange: Exchange, evaluate: Evaluate | None, kept: Kept | None = None) -> None:
         self._exchange = exchange
         self._evaluate = evaluate
         self._settings = exchange.read_settings()
+        self._kept = kept if self._settings.states else None
+        self._model: Model | None = None
         self._rank = 0
 
     def run(
@@ -129,13 +132,18 @@ class Loop:
             if self._evaluate is not None and not test_examples:
                 raise ValueError("evaluate is given without test_examples, the number of examples that it uses")
             size = None if batch_size is None else _count("batch_size", batch_size, least=1)
-            model = model_of(trained, send, not_trainable, self._settings)
+            self._model = model = model_of(trained, send, not_trainable, self._settings)
             self._join(model, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
         try:
             yield from self._serve(model)
         except FileNotFoundError:
             self._exchange.exit_if_missing()
             raise
+
+    def load_published_again(self) -> None:
+        """After the loop, for a trainer that may have changed the model since."""
+        assert self._model is not None
+        self._load(self._model, Tensors.GLOBAL)
 
     def _serve(self, model: Model) -> Iterator[Epoch]:
         for number in count(1):
@@ -146,7 +154,7 @@ class Loop:
                 yield from self._train(number, model, request)
             else:
                 assert self._evaluate is not None
-                with model.evaluating():
+                with model.evaluating(), self._kept.evaluating() if self._kept else nullcontext():
                     metrics = self._evaluate()
                 with refusals(self._exchange):
                     self._reply(number, {} if self._rank else _evaluation(metrics))
@@ -165,7 +173,10 @@ class Loop:
         self._send(Tensors.FROZEN, model, model.frozen)
         names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
         layout = {**names, "has_earlier_layout": model.has_earlier_layout}
-        self._reply(0, {"protocol": PROTOCOL, "ranks": ranks, **counts, **layout})
+        if self._kept is not None:
+            self._kept.begin(model, self._rank, ranks)
+        keeping = {"keeps": self._kept is not None, "rewinds": self._kept is None or self._kept.rewinds}
+        self._reply(0, {"protocol": PROTOCOL, "ranks": ranks, **counts, **layout, **keeping})
 
     def _receive(self, number: int, model: Model) -> Message:
         next(True for _ in polls() if request_name(number) in self._exchange.names())
@@ -173,9 +184,11 @@ class Loop:
         if request["kind"] == "abort":
             raise SystemExit(f"metisfl: {request['reason']}")
         with refusals(self._exchange):
+            if self._kept is not None:
+                self._kept.restore(request["restore"], trains=request["kind"] == "train")
             if request["frozen"]:
-                model.load(self._exchange.read_tensors(Tensors.GLOBAL_FROZEN))
-            model.load(self._exchange.read_tensors(Tensors.GLOBAL))
+                self._load(model, Tensors.GLOBAL_FROZEN)
+            self._load(model, Tensors.GLOBAL)
         if model.warnings:
             self._exchange.write(warnings_name(self._rank), model.warnings)
         return request
@@ -194,8 +207,13 @@ class Loop:
         with refusals(self._exchange):
             steps, digest = model.end_training()
             self._send(Tensors.TRAINED, model, model.sent)
+        if self._kept is not None:
+            self._kept.save(request["save"])
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
         self._reply(number, {**report, "digest": digest})
+
+    def _load(self, model: Model, kind: Tensors) -> None:
+        model.load(self._exchange.read_tensors(kind))
 
     def _send(self, kind: Tensors, model: Model, names: Sequence[str]) -> None:
         if self._rank == 0:

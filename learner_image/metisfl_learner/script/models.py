@@ -32,6 +32,11 @@ class Model(Protocol):
 
     def load(self, weights: Weights) -> None: ...
 
+    def personal_state(self) -> dict[str, Any]:
+        """This rank's tensors that are trained and not sent."""
+
+    def load_personal_state(self, state: Mapping[str, Any], /) -> None: ...
+
     def evaluating(self) -> AbstractContextManager[object]: ...
 
     def begin_training(self) -> None: ...
@@ -103,6 +108,12 @@ class Arrays:
         for name, first in self.ties.items():
             if self._arrays[name] is not self._arrays[first]:
                 self._arrays[name] = self._arrays[first]
+
+    def personal_state(self) -> dict[str, Any]:
+        return {}
+
+    def load_personal_state(self, state: Mapping[str, Any]) -> None:
+        pass
 
     def evaluating(self) -> AbstractContextManager[object]:
         return nullcontext()

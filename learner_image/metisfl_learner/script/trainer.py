@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Sized
+from pathlib import Path
 from typing import Any
 
 from transformers import TrainerCallback
 
-from metisfl_learner.script.exchange import Exchange
+from metisfl_learner.script.exchange import Exchange, Settings
+from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Loop, refusals
 
 _NOT_METRICS = ("runtime", "per_second", "preparation_time", "num_tokens")
+_POSITION = "trainer_state.json"
 
 
 class Rounds(TrainerCallback):
     """Raises ValueError for a trainer that cannot be federated."""
 
-    def __init__(self, trainer: Any, exchange: Exchange) -> None:
+    def __init__(self, trainer: Any, exchange: Exchange, *, keep: bool = True) -> None:
         self._trainer = trainer
         self._exchange = exchange
         self._epoch_steps = 0
@@ -24,6 +28,10 @@ class Rounds(TrainerCallback):
         """Of the current round; None after the last one."""
         with refusals(exchange):
             _check(trainer)
+        self._settings = exchange.read_settings()
+        self._keeps = keep and bool(self._settings.states)
+        if self._keeps and self._settings.current_state:
+            _resume(trainer, Path(self._settings.states, self._settings.current_state))
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **given: Any) -> None:
         trainer, accumulated = self._trainer, args.gradient_accumulation_steps
@@ -32,8 +40,9 @@ class Rounds(TrainerCallback):
         used = examples - examples % batch if args.dataloader_drop_last else examples
         size = batch * accumulated
         self._epoch_steps = -(-len(given["train_dataloader"]) // accumulated)
-        loop = Loop(self._exchange, self._evaluate if held_out else None)
-        self._epochs = loop.run(trainer.model, "trainable", examples, held_out, size, used % size)
+        kept = _KeptTrainer(trainer, self._settings) if self._keeps else None
+        self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept)
+        self._epochs = self._loop.run(trainer.model, "trainable", examples, held_out, size, used % size)
         self._advance(state, control)
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -47,6 +56,7 @@ class Rounds(TrainerCallback):
                     f"the Trainer stopped at step {state.global_step}, before the federation ended; remove early "
                     "stopping, and set termination.targetMetric instead"
                 )
+        self._loop.load_published_again()
 
     def _advance(self, state: Any, control: Any) -> None:
         # Evaluating resets these flags, which would lose this step's log line and checkpoint.
@@ -61,6 +71,9 @@ class Rounds(TrainerCallback):
             return
         self._last_step = state.global_step + (epoch.steps or self._epoch_steps)
         if self._last_step > state.max_steps:
+            if self._keeps:
+                # The restarted script would otherwise continue at the end of its schedule again.
+                shutil.rmtree(self._settings.states, ignore_errors=True)
             with refusals(self._exchange):
                 raise ValueError(
                     f"round {epoch.number} would end at step {self._last_step}, and the Trainer ends at step "
@@ -71,6 +84,45 @@ class Rounds(TrainerCallback):
         metrics = self._trainer.evaluate()
         wanted = (name for name in metrics if name.startswith("eval_") and not name.endswith(_NOT_METRICS))
         return {name.removeprefix("eval_").replace("/", "_").replace("-", "_"): metrics[name] for name in wanted}
+
+
+class _KeptTrainer(Kept):
+    """The Trainer itself restores its step, its place in the data and its random numbers, when it resumes from the
+    state's folder. Its own files of the optimiser are not used, because it gathers a sharded one in one rank."""
+
+    rewinds = False
+
+    def __init__(self, trainer: Any, settings: Settings) -> None:
+        super().__init__([trainer.optimizer, trainer.lr_scheduler, trainer.accelerator.scaler], settings)
+        self._trainer = trainer
+
+    def save(self, name: str) -> None:
+        super().save(name)
+        if self._trainer.state.global_step:
+            self._trainer._save_rng_state(str(self.folder(name)))
+            if self._trainer.is_world_process_zero():
+                self._trainer.state.save_to_json(str(self.folder(name) / _POSITION))
+
+    def restore(self, name: str, *, trains: bool = False) -> None:
+        """A running Trainer cannot go back in its data, so it continues after a cancelled round."""
+
+    def _first_state(self) -> None:
+        if self._settings.current_state and self._trainer.state.global_step:
+            super().restore(self._settings.current_state)
+        else:
+            super()._first_state()
+
+
+def _resume(trainer: Any, folder: Path) -> None:
+    """Let `train()` continue after the last complete round. A checkpoint of the script's own may be from the middle of
+    the next one, which has to begin again with the global model."""
+    train = trainer.train
+
+    def resumed(resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
+        trainer._load_from_checkpoint = lambda *_, **__: None  # The weights come with the next request.
+        return train(str(folder) if (folder / _POSITION).exists() else None, *arguments, **options)
+
+    trainer.train = resumed
 
 
 def _check(trainer: Any) -> None:

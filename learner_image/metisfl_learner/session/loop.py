@@ -182,7 +182,7 @@ class Session:
         self._terms = terms
         prepared = await self._set_up(terms)
         _require(prepared.needs, response)
-        self._has_earlier_layout = getattr(prepared.learner, "has_earlier_layout", False) is True
+        self._has_earlier_layout = prepared.context.layouts.differ
         prepared = admit(prepared, self._gate)
         self._watch.patience_seconds = prepared.context.cancel_seconds
         self._warnings = prepared.context.warnings

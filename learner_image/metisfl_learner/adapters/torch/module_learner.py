@@ -61,7 +61,7 @@ class ModuleLearner(Learner):
             roles(model, send, frozen_scales=context.frozen_scales, earlier_layout=each) for each in (False, True)
         )
         self._roles = earlier if context.earlier_layout else current
-        self.has_earlier_layout = current != earlier
+        context.layouts.differ = current != earlier
         if context.earlier_layout:
             warn_of_earlier_layout(context)
         for warning in sending_warnings(model):

@@ -60,6 +60,16 @@ class ScriptModule:
         if not weights.keys().isdisjoint(self.frozen):
             self._constants = checksums(constant_tensors(self._module, self._roles))
 
+    def personal_state(self) -> dict[str, Any]:
+        own = self._module.state_dict()
+        return {name: own[name] for name in self._roles.personal}
+
+    def load_personal_state(self, saved: Mapping[str, Any], /) -> None:
+        own = self._module.state_dict() | parameters_in_state(self._module)
+        with torch.no_grad():
+            for name in self._roles.personal:
+                own[name].copy_(saved[name])
+
     @contextmanager
     def evaluating(self) -> Iterator[None]:
         """Evaluation changes neither the modes of the layers nor the random numbers of training."""

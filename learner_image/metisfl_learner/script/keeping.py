@@ -1,0 +1,140 @@
+"""The script's side of `rounds(keep=…)`: each rank saves and restores its optimiser, schedule and random numbers.
+
+The files are pickles. The script has written them itself, in a folder of its own user.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import random
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from metisfl_learner.script.exchange import Settings
+from metisfl_learner.script.models import Model
+
+_ZIP = b"PK\x03\x04"
+_METHODS = (("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate"))
+
+
+class _Part(NamedTuple):
+    get: Callable[[], Any]
+    set: Callable[[Any], object]
+
+
+class Kept:
+    """States by name, which the learner chooses. Methods raise ValueError, TypeError and OSError."""
+
+    rewinds = True
+    """Whether the running script can return to an earlier state. Otherwise, the learner has to restart it for that."""
+
+    def __init__(self, objects: Iterable[Any], settings: Settings) -> None:
+        if isinstance(objects, dict) or not isinstance(objects, Iterable):
+            raise TypeError("keep must be a list, such as [optimizer, scheduler]")
+        self._objects = [each for each in objects if each is not None]
+        self._parts = list(map(_part_of, self._objects))
+        self._settings = settings
+        self._held = ""
+        """The name of the state in memory; empty once training has changed it."""
+
+    def begin(self, model: Model, rank: int, ranks: int) -> None:
+        """Call it before the other methods."""
+        self._model, self._file_name = model, f"rank-{rank}-of-{ranks}"
+        self._first_state()
+
+    def save(self, name: str) -> None:
+        state = {
+            "kinds": self._kinds(),
+            "objects": [part.get() for part in self._parts],
+            "personal": self._model.personal_state(),
+            "random": {source: part.get() for source, part in _generators().items()},
+        }
+        self.folder(name).mkdir(parents=True, exist_ok=True)
+        with (self.folder(name) / self._file_name).open("wb") as file:
+            getattr(sys.modules.get("torch"), "save", pickle.dump)(state, file)
+            file.flush()
+            os.fsync(file.fileno())
+        self._held = name
+
+    def restore(self, name: str, *, trains: bool = False) -> None:
+        """Before a request. `trains`: it will change the state."""
+        if name != self._held:
+            self._load(self.folder(name) / self._file_name)
+        self._held = "" if trains else name
+
+    @contextmanager
+    def evaluating(self) -> Iterator[None]:
+        """Training continues with the random numbers that were saved, however often the script has evaluated."""
+        states = [(part, part.get()) for part in _generators().values()]
+        yield
+        for part, state in states:
+            part.set(state)
+
+    def folder(self, name: str) -> Path:
+        return Path(self._settings.states, name)
+
+    def _first_state(self) -> None:
+        self.save(self._settings.initial_state)
+
+    def _kinds(self) -> list[str]:
+        return [type(each).__name__ for each in self._objects]
+
+    def _load(self, path: Path) -> None:
+        remedy = f"start the script as before, or remove the folder {path.parents[1].name} from the state directory"
+        if not path.exists():
+            raise ValueError(f"the kept state was saved with another number of ranks; {remedy}")
+        with path.open("rb") as file:
+            by_torch = file.read(len(_ZIP)) == _ZIP
+            file.seek(0)
+            state = (partial(sys.modules["torch"].load, weights_only=False) if by_torch else pickle.load)(file)
+        if state["kinds"] != self._kinds():
+            raise ValueError(f"the kept state is that of {state['kinds']}, and keep has {self._kinds()}; {remedy}")
+        try:
+            for part, value in zip(self._parts, state["objects"], strict=True):
+                part.set(value)
+            self._model.load_personal_state(state["personal"])
+        except (ValueError, KeyError, RuntimeError) as error:
+            # The original message may quote a value.
+            raise ValueError(f"the kept state does not fit the script's objects; {remedy}") from error
+        for source, part in _generators().items():
+            if source in state["random"]:
+                part.set(state["random"][source])
+
+
+def _part_of(kept: Any) -> _Part:
+    if isinstance(kept, np.random.Generator):
+        return _Part(lambda: kept.bit_generator.state, partial(setattr, kept.bit_generator, "state"))
+    if isinstance(kept, dict):
+        if any(hasattr(value, "load_state_dict") for value in kept.values()):
+            # Restoring would put copies into the dictionary, and the script would continue with the originals.
+            raise TypeError("keep has a dictionary of optimisers or the like; pass its values instead")
+        return _Part(kept.copy, partial(_replace_items, kept))
+    for getter, setter in _METHODS:
+        if hasattr(kept, getter) and hasattr(kept, setter):
+            return _Part(getattr(kept, getter), getattr(kept, setter))
+    raise TypeError(
+        f"keep has a {type(kept).__name__}; it takes objects with state_dict() and load_state_dict(), generators of "
+        "random numbers, and dictionaries"
+    )
+
+
+def _replace_items(kept: dict[Any, Any], items: dict[Any, Any]) -> None:
+    kept.clear()
+    kept.update(items)
+
+
+def _generators() -> dict[str, _Part]:
+    """The global ones."""
+    found = {"python": _part_of(random), "numpy": _part_of(np.random)}
+    if (torch := sys.modules.get("torch")) is not None:
+        found["torch"] = _part_of(torch.default_generator)
+        if torch.cuda.is_initialized():
+            found["cuda"] = _Part(torch.cuda.get_rng_state, torch.cuda.set_rng_state)
+    return found

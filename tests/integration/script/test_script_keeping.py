@@ -1,0 +1,216 @@
+"""A script that crashes in the middle of a round and starts again equals the script alone."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+
+import numpy as np
+import pytest
+from safetensors.numpy import save_file
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner import script
+from metisfl_learner.script.job import ScriptError
+from metisfl_learner.script.learner import ScriptLearner
+from tests.conformance.rounds import context, received
+from tests.integration.script.test_script_learner import task
+from tests.script_threads import scripts
+
+torch = pytest.importorskip("torch")
+
+
+class Crash:
+    """Raises once, when it is called for the `at`-th time."""
+
+    def __init__(self, at=0):
+        self.at, self.calls = at, 0
+
+    def __call__(self, *_, **__):
+        self.calls += 1
+        if self.calls == self.at:
+            raise RuntimeError("out of memory")
+
+
+def federate(folder, main, *, repeat=None, **settings):
+    """Three rounds of one site. `repeat`: a round whose result is lost together with the learner's process."""
+    warnings = set()
+
+    def train(number):
+        learner.context.timeline.enter(pb.Task(round=number, model_version=number - 1))
+        if learner.test_examples:
+            metrics.append(learner.evaluate_before_training(weights, task(number, **settings)).metrics)
+        return received(learner.train(weights, task(number, **settings)).weights)
+
+    with scripts() as start:
+        learner, metrics = start(context(folder), main), []
+        weights = received(learner.initial_weights())
+        for number in (1, 2, 3):
+            trained = None
+            with suppress(ScriptError):
+                trained = train(number)
+            if number == repeat:
+                warnings.update(learner.context.warnings.messages)
+                learner, trained = start(context(folder), main), None
+            weights = trained or train(number)
+        save_file({**weights, **learner.frozen_weights()}, folder / "published")
+        learner.publish(folder / "published")
+        ScriptLearner.finish()
+    assert not warnings | set(learner.context.warnings.messages)
+    assert len(list(folder.glob("script-states/*"))) == 3
+    return metrics
+
+
+def network():
+    torch.manual_seed(0)
+    return torch.nn.Sequential(torch.nn.Linear(4, 8), torch.nn.Dropout(0.2), torch.nn.Linear(8, 1))
+
+
+def own_loop(results, crash):
+    random.seed(0)
+    model, counts, rng = network(), {"steps": 0}, np.random.default_rng(0)
+    optimizer = torch.optim.Adam(model.parameters(), 0.1)
+    scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 2, 0.5)
+    held_out = {"test_examples": 1, "evaluate": lambda: {"noise": random.random()}}
+    for _ in script.rounds(
+        model, examples=8, send=["0.*"], keep=[optimizer, scheduler, counts, rng], alone=3, **held_out
+    ):
+        for _ in range(3):
+            counts["steps"] += 1
+            optimizer.zero_grad()
+            (model(torch.randn(4, 4)) - rng.normal() - random.random() - counts["steps"]).square().mean().backward()
+            optimizer.step()
+            scheduler.step()
+            crash()
+    results.append(model.state_dict())
+
+
+@pytest.mark.parametrize(("crash_at", "repeat"), [(2, None), (5, None), (0, 1), (0, 3)])
+def test_a_loop_with_personal_layers_and_random_numbers(tmp_path, crash_at, repeat):
+    results, crash = [], Crash(crash_at)
+    own_loop(results, Crash())
+    federate(tmp_path, lambda: own_loop(results, crash), repeat=repeat)
+    assert crash.calls > 9
+    torch.testing.assert_close(*results, atol=0, rtol=0)
+
+
+def test_a_diverged_round_has_no_effect_and_another_optimiser_is_refused(tmp_path):
+    def main(*kept):
+        model, moment = {"w": np.zeros(1)}, {"value": 0.0}
+        for epoch in script.rounds(model, examples=1, keep=[moment, *kept]):
+            moment["value"] += np.nan if epoch.number == 2 else 1
+            model["w"] += moment["value"]
+
+    with scripts() as start:
+        learner = start(context(tmp_path), main)
+        np.testing.assert_equal(
+            [learner.train({"w": np.zeros(1)}, task(n)).weights["w"][0] for n in (1, 2, 3)], [1, np.nan, 2]
+        )
+        with pytest.raises(ScriptError, match="remove the folder script-states"):
+            start(context(tmp_path), lambda: main({})).train({"w": np.zeros(1)}, task(4))
+        with pytest.raises(ScriptError, match="keep has a float"):
+            start(context(tmp_path), lambda: main(0.1))
+
+
+def with_trainer(results, crash, folder, max_steps=9):
+    from transformers import Trainer, TrainerCallback, TrainingArguments
+
+    class Model(torch.nn.Module):
+        def __init__(self):
+            super().__init__()
+            self.layers = network()
+
+        def forward(self, x, labels):
+            return {"loss": (self.layers(x)[:, 0] - labels).square().mean()}
+
+    model = Model()
+    rows = [{"x": x, "labels": x.sum()} for x in torch.randn(14, 4)]
+    settings = {"max_steps": max_steps, "per_device_train_batch_size": 2, "learning_rate": 0.1, "warmup_steps": 2}
+    arguments = TrainingArguments(str(folder), use_cpu=True, report_to="none", save_steps=1, **settings)
+    trainer = Trainer(model, arguments, train_dataset=rows[:12], eval_dataset=rows[12:])
+    trainer.add_callback(type("Crashing", (TrainerCallback,), {"on_step_begin": staticmethod(crash)}))
+    script.federate(trainer)
+    # The script's own checkpoint is from the middle of the round.
+    trainer.train(resume_from_checkpoint=any(folder.glob("checkpoint-*")))
+    results.append(model.state_dict())
+
+
+@pytest.mark.parametrize(("crash_at", "repeat"), [(2, None), (6, None), (8, None), (0, 3)])
+def test_a_trainer(tmp_path, crash_at, repeat):
+    pytest.importorskip("transformers")
+    results, crash = [], Crash(crash_at)
+    with_trainer(results, Crash(), tmp_path / "alone")
+    federate(tmp_path, lambda: with_trainer(results, crash, tmp_path / "own"), repeat=repeat, steps=3)
+    assert crash.calls > 9
+    torch.testing.assert_close(*results, atol=0, rtol=0)
+
+
+def test_a_trainer_whose_schedule_is_used_up_begins_anew(tmp_path):
+    pytest.importorskip("transformers")
+    folders = (tmp_path / name for name in "ab")
+    with scripts() as start:
+        learner = start(context(tmp_path), lambda: with_trainer([], Crash(), next(folders), max_steps=4))
+        weights = received(learner.initial_weights())
+        learner.train(weights, task(1, steps=3))
+        with pytest.raises(ScriptError, match="would end at step 6"):
+            learner.train(weights, task(2, steps=3))
+        assert learner.train(weights, task(2, steps=3)).batches == 3
+    assert "ScriptRestarted" in learner.context.warnings.messages
+
+
+def with_lightning(results, crash, max_epochs=3, callbacks=()):
+    import lightning
+
+    class Model(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.layers = network()[::2]
+
+        def training_step(self, batch, _):
+            crash()
+            return (self.layers(batch) - 1).square().mean()
+
+        def validation_step(self, batch, _):
+            self.log("val/loss", (self.layers(batch) - 1).square().mean(), batch_size=len(batch))
+
+        def configure_optimizers(self):
+            optimizer = torch.optim.Adam(self.parameters(), 0.1)
+            return [optimizer], [
+                {"scheduler": torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5), "interval": interval}
+            ]
+
+    model, interval = Model(), "epoch"
+    data = torch.utils.data.DataLoader(torch.randn(5, 4), batch_size=2)
+    quiet = {
+        "logger": False,
+        "enable_checkpointing": False,
+        "enable_progress_bar": False,
+        "enable_model_summary": False,
+    }
+    trainer = lightning.Trainer(max_epochs=max_epochs, accelerator="cpu", callbacks=list(callbacks), **quiet)
+    script.federate(trainer)
+    trainer.fit(model, data, data)
+    results.append((model.state_dict(), float((model.layers(data.dataset) - 1).square().mean().detach())))
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+@pytest.mark.parametrize(("crash_at", "steps"), [(0, None), (5, None), (0, 3), (8, 3)])
+def test_lightning(tmp_path, crash_at, steps):
+    pytest.importorskip("lightning")
+    results, crash = [], Crash(crash_at)
+    for epochs in (2, 3):
+        with_lightning(results, Crash(), epochs)
+    metrics = federate(tmp_path, lambda: with_lightning(results, crash, 100), steps=steps)
+    assert metrics[-1] == {"val_loss": pytest.approx(results[0][1])}
+    torch.testing.assert_close(*results[1:], atol=0, rtol=0)
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+def test_a_lightning_trainer_that_ends_early_is_refused(tmp_path):
+    callbacks = pytest.importorskip("lightning.pytorch.callbacks")
+    with scripts() as start:
+        with pytest.raises(ScriptError, match="EarlyStopping would end one site alone"):
+            start(context(tmp_path), lambda: with_lightning([], Crash(), 1, [callbacks.EarlyStopping("val/loss")]))
+        learner = start(context(tmp_path), lambda: with_lightning([], Crash(), 1))
+        with pytest.raises(ScriptError, match="raise its max_epochs"):
+            learner.train(received(learner.initial_weights()), task(1, epochs=2))
