@@ -31,8 +31,8 @@ def rounds(
     """Replaces `range(epochs)` in a training loop. A round begins with the global model in `model`, runs the loop's
     body `training.epochs` times, and sends the model. After the loop, `model` is the published version.
 
-    - `model`: a torch module, also in DistributedDataParallel or compiled. Or a dictionary of NumPy arrays, which are
-      changed in place; read-only arrays are frozen.
+    - `model`: a torch module, also in DistributedDataParallel, sharded by FSDP2, or compiled. Or a dictionary of NumPy
+      arrays, which are changed in place; read-only arrays are frozen.
     - `examples`, `test_examples`: the totals of the site, not the share of one rank.
     - `evaluate`: returns the site's metrics by name, or an `Evaluation`. It runs in all ranks, and rank 0 counts.
     - `batch_size`: the examples in one optimiser step, over all ranks. A policy with `minBatchSize` requires it.
@@ -43,8 +43,8 @@ def rounds(
     - `keep`: what a restarted script continues with, such as `[optimizer, scheduler]`: objects with `state_dict()`,
       generators of random numbers, and dictionaries. Personal tensors and the global generators are then kept too.
 
-    Raises ValueError for what cannot be federated, such as sharded weights, and SystemExit if the federation ends
-    without a published model.
+    Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
+    ends without a published model.
     """
     if (exchange := Exchange.of_script()) is None:
         return (Epoch(index, index + 1) for index in range(alone))

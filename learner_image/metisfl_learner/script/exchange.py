@@ -18,7 +18,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from enum import StrEnum
 from pathlib import Path
@@ -27,8 +27,9 @@ from typing import Any, TypeAlias
 import numpy as np
 
 from metisfl.variables import LearnerVariable
-from metisfl.wire.tensor_files import content, mapped
-from metisfl_learner.learner import PartitionPlace, Weights
+from metisfl.wire.layout import TensorSpec, numpy_dtype
+from metisfl.wire.tensor_files import header, mapped, pieces, read_header, widest_first
+from metisfl_learner.learner import Array, PartitionPlace, Weights
 
 Message: TypeAlias = dict[str, Any]
 
@@ -133,10 +134,21 @@ class Exchange:
         return message
 
     def write_tensors(self, kind: Tensors, weights: Weights) -> None:
-        arrays = {name: np.asarray(array, order="C") for name, array in weights.items()}
+        specs = widest_first(TensorSpec(name, array.dtype.name, array.shape) for name, array in weights.items())
+        self.write_each(kind, specs, (weights[spec.name] for spec in specs))
+
+    def write_each(self, kind: Tensors, specs: Sequence[TensorSpec], arrays: Iterable[Array]) -> None:
+        """Writes each array before it asks for the next. `specs`: in the order of `widest_first`."""
         self._file(kind).touch()
         with self._file(kind).open("r+b") as file:
-            file.writelines(piece.data for piece in content(arrays, {}))
+            file.write(header(specs, {}))
+            for array in arrays:
+                file.writelines(piece.data for piece in pieces(np.asarray(array, order="C")))
+                del array
+
+    def read_each(self, kind: Tensors) -> Weights:
+        """Like `read_tensors`, but a tensor counts as this process's memory only while it has a reference to it."""
+        return _SeparateMaps(self._file(kind))
 
     def read_tensors(self, kind: Tensors) -> Weights:
         """Read-only memory maps, which are valid until the file is written again."""
@@ -145,6 +157,26 @@ class Exchange:
 
     def _file(self, kind: Tensors) -> Path:
         return self.folder / f"{kind}.safetensors"
+
+
+class _SeparateMaps(Mapping[str, Array]):
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        with path.open("rb") as file:
+            self._locations = read_header(file).locations
+
+    def __getitem__(self, name: str) -> Array:
+        found = self._locations[name]
+        dtype, shape = numpy_dtype(found.tensor.dtype), found.tensor.shape
+        if not found.nbytes:
+            return np.zeros(shape, dtype)
+        return np.asarray(np.memmap(self._path, np.uint8, "r", found.start, found.nbytes)).view(dtype).reshape(shape)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._locations)
+
+    def __len__(self) -> int:
+        return len(self._locations)
 
 
 REFUSAL = "refusal"

@@ -7,6 +7,7 @@ import signal
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -16,6 +17,7 @@ from typing import Any, Self, TypeAlias
 
 import numpy as np
 
+from metisfl.wire.tensor_files import widest_first
 from metisfl_learner.learner import Evaluation
 from metisfl_learner.script.exchange import (
     PROTOCOL,
@@ -213,11 +215,15 @@ class Loop:
         self._reply(number, {**report, "digest": digest})
 
     def _load(self, model: Model, kind: Tensors) -> None:
-        model.load(self._exchange.read_tensors(kind))
+        model.load(self._exchange.read_each(kind) if model.sharded else self._exchange.read_tensors(kind))
 
     def _send(self, kind: Tensors, model: Model, names: Sequence[str]) -> None:
+        specs = widest_first(model.specs([name for name in names if name not in model.ties]))
+        arrays = model.arrays([spec.name for spec in specs])
         if self._rank == 0:
-            self._exchange.write_tensors(kind, model.views([name for name in names if name not in model.ties]))
+            self._exchange.write_each(kind, specs, arrays)
+        elif model.sharded:
+            deque(arrays, maxlen=0)  # Gathering a tensor takes all ranks.
 
     def _reply(self, number: int, reply: Message) -> None:
         self._exchange.write(reply_name(number, self._rank), reply)

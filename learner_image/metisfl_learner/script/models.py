@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Protocol
 
 import numpy as np
 
 from metisfl.wire.frames import section_checksum
+from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.learner import Array, Weights
 from metisfl_learner.script.exchange import Settings
@@ -23,12 +24,17 @@ class Model(Protocol):
     frozen: Sequence[str]
     not_trainable: Sequence[str]
     ties: Mapping[str, str]
+    sharded: bool
+    """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
     """Whether `Settings.earlier_layout` changes the above."""
     warnings: dict[str, str]
     """Messages by reason, so far."""
 
-    def views(self, names: Collection[str]) -> Weights: ...
+    def specs(self, names: Collection[str]) -> list[TensorSpec]: ...
+
+    def arrays(self, names: Collection[str]) -> Iterator[Array]:
+        """The whole tensors, one at a time. If the model is sharded, all ranks must iterate together."""
 
     def load(self, weights: Weights) -> None: ...
 
@@ -72,6 +78,8 @@ class Arrays:
     """A dictionary of NumPy arrays. One array under two names is tied. Read-only arrays are frozen, and so are integers
     that a mean could change, unless they are in `not_trainable`."""
 
+    sharded = False
+
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
         if other := [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]:
             raise TypeError(f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state")
@@ -93,8 +101,12 @@ class Arrays:
         self.warnings: dict[str, str] = {}
         self._constants = self._checksums(self.frozen)
 
-    def views(self, names: Collection[str]) -> Weights:
-        return {name: self._arrays[name] for name in names}
+    def specs(self, names: Collection[str]) -> list[TensorSpec]:
+        arrays = zip(names, self.arrays(names), strict=True)
+        return [TensorSpec(name, array.dtype.name, array.shape) for name, array in arrays]
+
+    def arrays(self, names: Collection[str]) -> Iterator[Array]:
+        return (np.asarray(self._arrays[name]) for name in names)
 
     def load(self, weights: Weights) -> None:
         for name, values in weights.items():
@@ -137,7 +149,7 @@ class Arrays:
                     "differ; give each name an array of its own"
                 )
         # Like the buffers of a module, statistics are those of rank 0.
-        statistics = buffers(self.views(self.sent), self.not_trainable)
+        statistics = buffers({name: self._arrays[name] for name in self.sent}, self.not_trainable)
         return 0, str(hash(tuple(self._checksums([name for name in self.sent if name not in statistics]).values())))
 
     def process_group(self) -> None:

@@ -37,6 +37,8 @@ class Rounds(TrainerCallback):
         trainer, accumulated = self._trainer, args.gradient_accumulation_steps
         examples, held_out = len(trainer.train_dataset), len(trainer.eval_dataset or ())
         batch = args.train_batch_size * args.world_size
+        if hasattr(trainer, "get_tp_size"):  # With tensor parallelism, several ranks get the same examples.
+            batch = trainer.get_total_train_batch_size(args) // accumulated
         used = examples - examples % batch if args.dataloader_drop_last else examples
         size = batch * accumulated
         self._epoch_steps = -(-len(given["train_dataloader"]) // accumulated)
@@ -126,8 +128,11 @@ def _resume(trainer: Any, folder: Path) -> None:
 
 
 def _check(trainer: Any) -> None:
-    if trainer.is_fsdp_enabled or trainer.is_deepspeed_enabled:
-        raise ValueError("FSDP and DeepSpeed keep their own copies of the weights, which would ignore the global model")
+    plugin = getattr(trainer.accelerator.state, "fsdp_plugin", None)
+    if trainer.is_deepspeed_enabled or (trainer.is_fsdp_enabled and getattr(plugin, "fsdp_version", 1) != 2):
+        raise ValueError(
+            "FSDP1 and DeepSpeed keep their own copies of the weights, which would ignore the global model; use FSDP2"
+        )
     if trainer.args.load_best_model_at_end:
         raise ValueError("load_best_model_at_end would replace the published model; use evaluation.best in the spec")
     if trainer.args.auto_find_batch_size:

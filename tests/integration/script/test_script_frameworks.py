@@ -13,6 +13,7 @@ import pytest
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 HERE = Path(__file__).parent
+TWO_RANKS = ["--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0", "--local-addr=127.0.0.1", "--nproc-per-node=2"]
 
 
 def python(folder: Path, *arguments: str) -> None:
@@ -29,22 +30,26 @@ def federate(folder: Path, command: list[str], sites: int, **spec) -> list[Path]
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "s"}, "spec": spec}
     (folder / "federation.yaml").write_text(json.dumps(document))
     python(folder, "-m", "metisfl", "run", "federation.yaml", "--output", "out")
-    assert {each["reason"] for each in json.loads((folder / "out/summary.json").read_text())["warnings"]} == set()
+    warnings = {each["reason"] for each in json.loads((folder / "out/summary.json").read_text())["warnings"]}
+    assert ("TaskFailed" in warnings and "ScriptRestarted" not in warnings) if "killed" in command else not warnings
     return sorted(marker.parent for marker in folder.glob("out/**/script-trained"))
 
 
-@pytest.mark.parametrize("masks", [False, True])
-def test_sites_with_two_ranks_equal_one_process(tmp_path, masks):
+@pytest.mark.parametrize(
+    ("arguments", "count", "masks"),
+    [("ddp", 2, False), ("ddp", 3, True), ("fsdp", 3, False), ("fsdp", 3, True), ("fsdp killed", 1, False)],
+)
+def test_sites_with_two_ranks_equal_one_process(tmp_path, arguments, count, masks):
     torch = pytest.importorskip("torch")
     from safetensors.torch import load_file
 
     from tests.integration.script.ddp_script import build, data, one_epoch, sgd
 
-    launcher = ["torchrun", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0", "--local-addr=127.0.0.1"]
     masking = {"type": "Masks", "clippingRange": "1"}
     spec = {"privacy": {"secureAggregation": masking}} if masks else {}
-    count = 3 if masks else 2  # Masks need three sites.
-    sites = federate(tmp_path, [*launcher, "--nproc-per-node=2", str(HERE / "ddp_script.py")], count, **spec)
+    kind, *fault = arguments.split()
+    sites = federate(tmp_path, ["torchrun", *TWO_RANKS, str(HERE / f"{kind}_script.py"), *fault], count, **spec)
+    assert (sites[0] / "killed").exists() == bool(fault)
 
     models = [build().double() for _ in range(count)]
     optimizers, expected = list(map(sgd, models)), build().double().state_dict()
@@ -74,6 +79,22 @@ def test_a_trainer_continues_its_optimiser_schedule_and_order(tmp_path):
     adapters = [load_file(folder / "adapter/adapter_model.safetensors") for folder in (site, tmp_path / "alone")]
     torch.testing.assert_close(*adapters, atol=1e-7, rtol=0)
     assert (site / "rates.json").read_text() == (tmp_path / "alone/rates.json").read_text()
+
+
+def test_a_trainer_with_fsdp2_equals_its_run_alone(tmp_path):
+    torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
+    from safetensors.torch import load_file
+
+    size = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 2, "num_attention_heads": 2}
+    model = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=51, tie_word_embeddings=True, **size))
+    model.save_pretrained(tmp_path / "base")
+    arguments = [*TWO_RANKS, str(HERE / "fsdp_trainer_script.py"), "base"]
+    (site,) = federate(tmp_path, ["torchrun", *arguments], 1, training={"steps": 2})
+    python(tmp_path, "-m", "torch.distributed.run", *arguments)
+    published = load_file(tmp_path / "out/model.safetensors")
+    assert not any(torch.equal(published[name], each) for name, each in model.state_dict().items())
+    torch.testing.assert_close(dict(torch.load(site / "1.pt")), published, atol=0, rtol=0)
+    torch.testing.assert_close(dict(torch.load(tmp_path / "alone/0.pt")), published, atol=1e-6, rtol=0)
 
 
 def test_trl_has_the_learning_rates_of_its_run_alone_and_saves_the_published_adapter(tmp_path):

@@ -9,14 +9,17 @@ from torch import Tensor
 
 from metisfl.wire.frames import section_checksum
 from metisfl_learner.adapters.torch.quantized import is_packed
+from metisfl_learner.adapters.torch.shards import local
 
 
 def checksums(tensors: Mapping[str, Tensor]) -> dict[str, int]:
     """Of all their values, because training may change only a few, such as the embeddings of new tokens.
 
-    Quantised weights are left out: they cannot be trained, and their library may rearrange them.
+    Of a sharded tensor, this rank's part counts. Quantised weights are left out: they cannot be trained, and
+    their library may rearrange them.
     """
-    return {name: _checksum(tensor) for name, tensor in tensors.items() if _has_plain_values(tensor)}
+    parts = {name: local(tensor) for name, tensor in tensors.items()}
+    return {name: _checksum(tensor) for name, tensor in parts.items() if _has_plain_values(tensor)}
 
 
 def changed(before: Mapping[str, int], after: Mapping[str, int]) -> list[str]:

@@ -10,6 +10,8 @@ from collections.abc import Hashable
 import torch
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.torch.shards import is_sharded, local
+
 
 def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
     """By their names in the state. A tied parameter is included under each of its names."""
@@ -32,6 +34,8 @@ def parameters_outside_state(module: nn.Module) -> dict[str, nn.Parameter]:
 
 def memory_of(value: object) -> Hashable:
     """Equal for a tensor and its detached form, and different for a copy."""
+    if is_sharded(value) and local(value).numel():
+        value = local(value)
     if not isinstance(value, Tensor) or nn.parameter.is_lazy(value) or value.layout is not torch.strided:
         return id(value)
     if hasattr(value, "__tensor_flatten__") or not value.data_ptr():

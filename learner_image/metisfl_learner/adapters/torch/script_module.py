@@ -11,22 +11,22 @@ import torch
 from torch import nn
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
-from metisfl_learner.adapters.torch import quantized
+from metisfl.wire.layout import TensorSpec
+from metisfl_learner.adapters.torch import quantized, shards
 from metisfl_learner.adapters.torch import weights as state
 from metisfl_learner.adapters.torch.checksums import changed, checksums
-from metisfl_learner.adapters.torch.identities import parameters_in_state, parameters_outside_state
+from metisfl_learner.adapters.torch.identities import memory_of, parameters_in_state, parameters_outside_state
 from metisfl_learner.adapters.torch.sending import Send, constant_tensors, loading_warning, roles, sending_warnings
 from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names, unwrapped
-from metisfl_learner.learner import Weights
-
-_SHARDED = {"DTensor", "ShardedTensor", "FlatParameter", "FullyShardedDataParallel", "FSDPModule", "DeepSpeedEngine"}
+from metisfl_learner.learner import Array, Weights
 
 
 class ScriptModule:
     """Implements `metisfl_learner.script.models.Model`. Names are those without wrappers."""
 
     def __init__(self, model: nn.Module, send: Send, *, evaluator: bool = False, earlier_layout: bool = False) -> None:
-        _require_whole(model)
+        shards.reshard(model)
+        shards.require_loadable(model)
         self._module = module = unwrapped(model)
         self._names = names = SentNames(plain_names(module))
         quantized.keep_format(module)
@@ -43,6 +43,7 @@ class ScriptModule:
         self.frozen: Sequence[str] = [names.of(name) for name in found.frozen]
         self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
+        self.sharded = bool(self._sharded_tensors())
         self.warnings = dict(sending_warnings(module))
         self._constants = checksums(constant_tensors(module, found))
         self._known = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
@@ -51,11 +52,24 @@ class ScriptModule:
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
 
-    def views(self, names: Collection[str]) -> Weights:
-        return self._names.sent(state.views_of(self._module, self._names.own(dict.fromkeys(names))))
+    def specs(self, names: Collection[str]) -> list[TensorSpec]:
+        return [
+            TensorSpec(name, state.array_of(name, _empty_like(value)).dtype.name, tuple(value.shape))
+            for name, value in self._state(names).items()
+        ]
+
+    def arrays(self, names: Collection[str]) -> Iterator[Array]:
+        for name, value in self._state(names).items():
+            yield state.array_of(name, shards.whole(value))
 
     def load(self, weights: Weights) -> None:
-        if differing := state.load(self._module, self._names.own(weights)):
+        sharded = self._sharded_tensors() if self.sharded else {}
+        with torch.no_grad():
+            for name in filter(sharded.__contains__, weights):
+                shards.load_part(sharded[name], state.tensor_of(weights[name]))
+        # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at once.
+        rest = {name: weights[name].copy() if sharded else weights[name] for name in weights if name not in sharded}
+        if rest and (differing := state.load(self._module, self._names.own(rest))):
             self.warnings.update([loading_warning(differing[0])])
         if not weights.keys().isdisjoint(self.frozen):
             self._constants = checksums(constant_tensors(self._module, self._roles))
@@ -77,6 +91,7 @@ class ScriptModule:
         self._module.eval()
         with torch.random.fork_rng({p.device.index for p in self._module.parameters() if p.is_cuda}):
             yield
+        shards.reshard(self._module)
         self._module.train(modes[0][1])  # Layers may do more than set a flag; those of loralib unmerge their adapter.
         for layer, training in modes:
             layer.training = training
@@ -88,7 +103,8 @@ class ScriptModule:
 
     def end_training(self) -> tuple[int, str]:
         self._hook.remove()
-        _require_whole(self._module)
+        shards.reshard(self._module)
+        shards.require_loadable(self._module)
         parameters = dict(self._module.named_parameters())
         self._require_same_roles(parameters)
         after = checksums(self._trained())
@@ -103,13 +119,31 @@ class ScriptModule:
             )
         steps = max((count for each, count in self._steps.items() if held[each] & own), default=0)
         in_state = parameters_in_state(self._module)
-        sent = {id(in_state[name]) for name in self._roles.sent if name in in_state}
+        # Shards differ between the ranks on purpose.
+        sent = {id(in_state[n]) for n in self._roles.sent if n in in_state and not shards.is_sharded(in_state[n])}
         return steps, str(hash(tuple(value for name, value in after.items() if id(parameters[name]) in sent)))
 
     def process_group(self) -> tuple[int, int] | None:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             return torch.distributed.get_rank(), torch.distributed.get_world_size()
         return None
+
+    def _state(self, names: Collection[str]) -> dict[str, Any]:
+        own = self._names.sent(self._module.state_dict())
+        return {name: own[name] for name in names}
+
+    def _sharded_tensors(self) -> dict[str, torch.Tensor]:
+        """The module's own, by their names in the federation. Raises ValueError if the state hides which they are."""
+        parameters, buffers = parameters_in_state(self._module), set(map(memory_of, self._module.buffers()))
+        found = {}
+        for name, value in self._module.state_dict(keep_vars=True).items():
+            if shards.is_sharded(tensor := parameters.get(name, value)):
+                if name not in parameters and memory_of(value) not in buffers:
+                    raise ValueError(
+                        f"'{name}' is a copy of a sharded tensor; change state_dict() only to save the model"
+                    )
+                found[self._names.of(name)] = tensor
+        return found
 
     def _trained(self) -> dict[str, nn.Parameter]:
         return {name: parameter for name, parameter in self._module.named_parameters() if parameter.requires_grad}
@@ -127,10 +161,5 @@ class ScriptModule:
             )
 
 
-def _require_whole(model: nn.Module) -> None:
-    for part in (*model.modules(), *model.parameters()):
-        if hasattr(part, "ds_id") or _SHARDED.intersection(kind.__name__ for kind in type(part).__mro__):
-            raise ValueError(
-                "the model's weights are sharded, as with FSDP or DeepSpeed, so the global model cannot be loaded into "
-                "them; use DistributedDataParallel"
-            )
+def _empty_like(value: object) -> object:
+    return torch.empty(0, dtype=value.dtype, device="cpu") if isinstance(value, torch.Tensor) else value

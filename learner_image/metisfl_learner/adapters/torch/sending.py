@@ -12,6 +12,7 @@ from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.identities import parameters_in_state, parameters_outside_state
 from metisfl_learner.adapters.torch.quantized import scale_names, weight_of
+from metisfl_learner.adapters.torch.shards import is_sharded
 from metisfl_learner.adapters.torch.weights import not_trainable, tied_names
 from metisfl_learner.training_checks import has_large_integers
 
@@ -96,7 +97,12 @@ def loading_warning(name: str) -> tuple[str, str]:
 
 
 def _is_rounded_by_mean(value: object) -> bool:
-    return isinstance(value, Tensor) and value.dtype == torch.int64 and has_large_integers(value.cpu().numpy())
+    return (
+        isinstance(value, Tensor)
+        and value.dtype == torch.int64
+        and not is_sharded(value)
+        and has_large_integers(value.cpu().numpy())
+    )
 
 
 def _chosen(names: list[str], constant: set[str], send: Send) -> list[str]:

@@ -25,7 +25,7 @@ def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
 def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
     """The same in the module's own memory, unless that is on a GPU."""
     state = module.state_dict()
-    return {name: _array(name, state[name]) for name in names}
+    return {name: array_of(name, state[name]) for name in names}
 
 
 def load(module: nn.Module, weights: Weights) -> list[str]:
@@ -41,7 +41,7 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     unexpected = getattr(module.load_state_dict(dict(tensors), strict=False), "unexpected_keys", ())
     if only_copies and not unexpected:
         return []
-    given = {name: _tensor(_writable(np.asarray(weights[name]))) for name in tensors}
+    given = {name: tensor_of(weights[name]) for name in tensors}
     if not unexpected:
         return _differing(module, given)
     # state_dict() renames its keys, as in many LoRA scripts. Its tensors still share the memory of the module's.
@@ -55,6 +55,11 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
             "state_dict() returns a copy; change state_dict() only when you save the model"
         )
     return []
+
+
+def tensor_of(array: Any) -> Tensor:
+    """In the array's memory, for code that only reads it."""
+    return _tensor(_writable(np.asarray(array)))
 
 
 def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> list[str]:
@@ -116,7 +121,8 @@ def _tensor(array: Any) -> Tensor:
     return torch.from_numpy(array)
 
 
-def _array(name: str, value: object) -> Any:
+def array_of(name: str, value: object) -> Any:
+    """A value of a module's state, in its own memory if that is on the CPU. Raises as `weights_of` does."""
     if not isinstance(value, Tensor):
         raise TypeError(
             f"'{name}' in the module's state is of type {type(value).__name__}; only tensors can be averaged. It comes "

@@ -63,12 +63,23 @@ def test_a_frozen_parameter_that_is_trained_later_is_refused():
         module.end_training()
 
 
-def test_sharded_weights_are_refused():
+def test_weights_of_deepspeed_are_refused():
+    model = network()
+    model[0].weight.ds_id = 0
+    with pytest.raises(ValueError, match="sharded by FSDP1 or DeepSpeed"):
+        ScriptModule(model, "trainable")
+
+
+def test_the_global_model_replaces_the_whole_copies_that_fsdp2_keeps_after_an_evaluation():
     from torch.distributed.fsdp import fully_shard
 
     torch.distributed.init_process_group("gloo", store=torch.distributed.HashStore(), rank=0, world_size=1)
     try:
-        with pytest.raises(ValueError, match="sharded"):
-            ScriptModule(fully_shard(nn.Linear(2, 2)), "trainable")
+        module = ScriptModule(model := fully_shard(nn.Linear(2, 1, bias=False)), "trainable")
+        for value in (1, 2):
+            module.load({"weight": torch.full((1, 2), float(value)).numpy()})
+            with module.evaluating(), torch.no_grad():
+                assert model(torch.ones(2)).item() == 2 * value
+        assert [array.tolist() for array in module.arrays(module.sent)] == [[[2, 2]]]
     finally:
         torch.distributed.destroy_process_group()

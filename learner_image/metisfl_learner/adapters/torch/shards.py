@@ -1,0 +1,60 @@
+"""Tensors that are divided among the ranks of a script, as FSDP2 divides them. Only one is whole at a time."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+_OTHER_KINDS = {"ShardedTensor", "FlatParameter", "FullyShardedDataParallel", "DeepSpeedEngine"}
+
+
+def is_sharded(tensor: object) -> bool:
+    # Importing this package takes long, and nothing is sharded before the script has imported it.
+    package = sys.modules.get("torch.distributed.tensor")
+    return package is not None and isinstance(tensor, package.DTensor)
+
+
+def local(tensor: Any) -> Any:
+    """This rank's part, in the tensor's own memory."""
+    return tensor.detach().to_local() if is_sharded(tensor) else tensor
+
+
+def whole(tensor: Any) -> Any:
+    """All ranks must call this for the same tensors in the same order."""
+    # An offloaded shard is on the CPU, where the process group may not be able to gather it.
+    return tensor.detach().to(tensor.device_mesh.device_type).full_tensor() if is_sharded(tensor) else tensor
+
+
+def load_part(tensor: Any, values: Tensor) -> None:
+    """Copy this rank's part of the whole `values` into a sharded tensor, without communication."""
+    from torch.distributed.tensor import distribute_tensor
+
+    local(tensor).copy_(local(distribute_tensor(values, tensor.device_mesh, tensor.placements, src_data_rank=None)))
+
+
+def reshard(model: nn.Module) -> None:
+    """After a forward pass without a backward pass, FSDP2 keeps whole copies in place of some parameters. The next pass
+    would use those instead of the shards."""
+    if (package := sys.modules.get("torch.distributed.fsdp")) is not None:
+        for module in model.modules():
+            if isinstance(module, package.FSDPModule):
+                module.reshard()
+
+
+def require_loadable(model: nn.Module) -> None:
+    """Raises ValueError if the model is sharded in another way, or over only some of the ranks."""
+    part: Any
+    for part in (*model.modules(), *model.parameters()):
+        if hasattr(part, "ds_id") or _OTHER_KINDS.intersection(kind.__name__ for kind in type(part).__mro__):
+            raise ValueError(
+                "the model's weights are sharded by FSDP1 or DeepSpeed, so the global model cannot be loaded into "
+                "them; use FSDP2 (fully_shard) or DistributedDataParallel"
+            )
+        if is_sharded(part) and part.device_mesh.size() != torch.distributed.get_world_size():
+            raise ValueError(
+                "a parameter is sharded over only some of the ranks, so the training of the others might not count; "
+                "give fully_shard a mesh of all ranks, with two dimensions to replicate"
+            )
