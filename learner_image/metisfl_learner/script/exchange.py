@@ -182,6 +182,9 @@ class _SeparateMaps(Mapping[str, Array]):
 REFUSAL = "refusal"
 """The file in which any rank says why it cannot continue."""
 
+CRASHED = "crashed"
+"""The file that a rank creates if an exception ends it. A launcher may report that much later."""
+
 
 def request_name(number: int) -> str:
     return f"{number}.request"

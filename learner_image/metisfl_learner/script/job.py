@@ -19,6 +19,7 @@ from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.learner import LearnerContext, Progress
 from metisfl_learner.script import keeper
 from metisfl_learner.script.exchange import (
+    CRASHED,
     REFUSAL,
     Exchange,
     Message,
@@ -141,7 +142,7 @@ class Job:
                 raise self.failure(f"the script cannot be federated: {self.exchange.read(REFUSAL)['reason']}")
             replies |= {name: self.exchange.read(name) for name in wanted if name in names and name not in replies}
             if any("left" in reply for reply in replies.values()):
-                raise self.failure(_ending(self.wait(_STATUS_SECONDS), when, began=True))
+                raise self.failure(self._why_left(when))
             if status is not None:
                 raise self.failure(_ending(status, when, began=self._number > 0))
             if len(replies) == len(wanted):
@@ -165,6 +166,14 @@ class Job:
             for reason, message in self.exchange.read(name).items():
                 self._context.warn(reason, message)
         return [replies[name] for name in wanted]
+
+    def _why_left(self, when: str) -> str:
+        if (status := self.wait(_STATUS_SECONDS)) is not None:
+            return _ending(status, when, began=True)
+        # `sbatch --wait` asks for the status of its job only every 32 s.
+        if (self.exchange.folder / CRASHED).exists():
+            return f"the script or one of its ranks crashed {when}, with an exception; see the output of its job"
+        return f"the script left its loop {when}, by an exception or a break, and has not exited yet; see its output"
 
     def wait(self, seconds: float) -> int | None:
         """The exit status, if the command ends in this time."""

@@ -12,6 +12,7 @@ import re
 import select
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -25,6 +26,11 @@ GRACE_SECONDS = 10.0
 """Between SIGTERM and SIGKILL."""
 
 _PR_SET_CHILD_SUBREAPER = 36
+_CLOCK_SECONDS = 60
+"""How far the clock of Slurm's controller may be behind."""
+
+_SlurmJob = tuple[str, str]
+"""The cluster, which is empty for the default one, and the job's id."""
 
 
 def main(folder: Path, command: list[str]) -> None:
@@ -33,10 +39,11 @@ def main(folder: Path, command: list[str]) -> None:
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     stopped = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+    began = time.time()
     slurm = Path(command[0]).name == "sbatch"
     output = subprocess.PIPE if slurm else None
     process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, process_group=0)
-    jobs: list[str] = []
+    jobs: set[_SlurmJob] = set()
     reader = threading.Thread(target=_find_jobs, args=(process.stdout or (), jobs), daemon=True)
     reader.start()
     try:
@@ -50,21 +57,53 @@ def main(folder: Path, command: list[str]) -> None:
                     touched = time.monotonic()
                     os.utime(folder / "alive")
     finally:
+        # A script that has run to its end may have submitted jobs of its own, which stay.
+        finished = process.poll() == 0 and (folder / "rank-0").exists()
         _end(process)
         reader.join(1)
-        if jobs:
-            # Ending `sbatch --wait` does not cancel its job.
-            with suppress(OSError, subprocess.TimeoutExpired):
-                subprocess.run(["scancel", "--quiet", *jobs], check=False, timeout=GRACE_SECONDS)
+        # Ending `sbatch --wait` does not cancel its job.
+        for cluster, number in jobs or (() if finished else _jobs_of_session(began)):
+            _slurm("scancel", "--quiet", *([f"--clusters={cluster}"] if cluster else []), number)
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _find_jobs(lines: Iterable[bytes], jobs: list[str]) -> None:
+def _find_jobs(lines: Iterable[bytes], jobs: set[_SlurmJob]) -> None:
+    """In the output of sbatch, also with --parsable."""
     for line in lines:
-        if found := re.match(rb"(?:Submitted batch job )?(\d+)\b", line):
-            jobs.append(found[1].decode())
+        if found := re.fullmatch(rb"(?:Submitted batch job )?(\d+)(?:(?:;| on cluster )(\S+))?\s*", line):
+            jobs.add(((found[2] or b"").decode(), found[1].decode()))
         with suppress(OSError):
             os.write(1, line)
+
+
+def _jobs_of_session(began: float) -> set[_SlurmJob]:
+    """The jobs that the command has submitted, also with --quiet or through a wrapper. Slurm records the host and the
+    session of each submission, and this process leads a session of its own."""
+    query = ["squeue", "--noheader", "--all", f"--user={os.getuid()}"]
+    query.append("--Format=ArrayJobID:32,AllocSID:32,AllocNodes:256,SubmitTime:32")
+    host, cluster, jobs = socket.gethostname().partition(".")[0], "", set()
+    # Other clusters are only known with an accounting database.
+    for line in (_slurm(*query, "--clusters=all") or _slurm(*query)).splitlines():
+        match line.split():
+            case ["CLUSTER:", name]:
+                cluster = name
+            case [number, session, node, submitted] if session == str(os.getsid(0)) and submitted.isdecimal():
+                # An earlier session may have had the same number.
+                if node.partition(".")[0] == host and int(submitted) >= began - _CLOCK_SECONDS:
+                    jobs.add((cluster, number))
+    return jobs
+
+
+def _slurm(*command: str) -> str:
+    """The output of one of Slurm's programs; empty if it fails or is not installed."""
+    # The user's SQUEUE_STATES and the like would hide jobs.
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("SQUEUE_", "SCANCEL_"))}
+    variables["SLURM_TIME_FORMAT"] = "%s"
+    try:
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=GRACE_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

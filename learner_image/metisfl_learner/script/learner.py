@@ -212,8 +212,8 @@ class ScriptLearner(Learner):
 
     def _restart(self, progress: Progress) -> None:
         self._job.close()
-        self._warn_of_restart()
         self._start()
+        self._warn_of_restart()
         if self._job.description(progress) | {"ranks": 0} != self._described | {"ranks": 0}:
             raise self._job.failure("the restarted script has other tensors or examples; start the learner again")
         self._frozen_pending = bool(self._frozen)
@@ -226,7 +226,7 @@ class ScriptLearner(Learner):
         self._job.exchange.write_tensors(kind, {name: weights[name] for name in weights if name not in self.ties})
 
     def _warn_of_restart(self) -> None:
-        if self._keeps and self._states.exists(self._states.current()):
+        if self._keeps and self._job.settings.current_state:
             self.context.logger.info("the script starts again, and continues with its kept state")
             return
         self.context.warn(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import signal
 import sys
@@ -20,6 +21,7 @@ import numpy as np
 from metisfl.wire.tensor_files import widest_first
 from metisfl_learner.learner import Evaluation
 from metisfl_learner.script.exchange import (
+    CRASHED,
     PROTOCOL,
     REFUSAL,
     Exchange,
@@ -170,6 +172,7 @@ class Loop:
                 f"rank {self._rank} has begun the rounds twice: a script has one federated loop, several processes "
                 "need a process group, and the launcher must not restart them"
             ) from None
+        atexit.register(_report_crash, self._exchange)
         threading.Thread(target=_end_with_learner, args=(self._exchange,), daemon=True).start()
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)
@@ -263,6 +266,13 @@ def _evaluation(result: Mapping[str, Any] | Evaluation) -> Message:
         "metric_examples": {name: int(examples) for name, examples in result.metric_examples.items()},
         "sums": {name: np.asarray(sums).tolist() for name, sums in result.sums.items()},
     }
+
+
+def _report_crash(exchange: Exchange) -> None:
+    """When the process exits. The loop itself cannot tell an exception in its body from a break."""
+    if hasattr(sys, "last_value"):
+        with suppress(OSError):
+            (exchange.folder / CRASHED).touch()
 
 
 def _end_with_learner(exchange: Exchange) -> None:

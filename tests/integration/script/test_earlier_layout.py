@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from metisfl_learner import TaskCancelled
 from metisfl_learner.exits import FatalError
 from tests.integration.in_process import controller, federation, learn
 
@@ -17,7 +18,7 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
     from metisfl_learner.adapters.torch import TorchLearner
     from tests.unit.learner.adapters.test_torch_identities import DATA, checkpoint_wrapper, network
 
-    learners = []
+    learners, running = [], []
 
     class Upgraded(TorchLearner):
         def __init__(self, context):
@@ -30,7 +31,8 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
 
         def train(self, weights, task):
             if task.round == 2:
-                raise RuntimeError("the site is shut down for its upgrade")
+                running[0].get_loop().call_soon_threadsafe(running[0].cancel)
+                raise TaskCancelled
             return super().train(weights, task)
 
     class Other(TorchLearner):
@@ -42,9 +44,10 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
 
     async def run(learner_class):
         async with controller(tmp_path, federation(1, 3)) as addresses:
-            await learn(addresses["grpc"], 0, learner_class, tmp_path)
+            running.append(asyncio.create_task(learn(addresses["grpc"], 0, learner_class, tmp_path)))
+            await running[-1]
 
-    with pytest.raises(FatalError, match="shut down"):
+    with pytest.raises(asyncio.CancelledError):  # The site is shut down in round 2.
         asyncio.run(run(Earlier))
     # The names that release 0.3.0 declares for this model.
     statistics = ["0.1.running_mean", "0.1.running_var", "0.1.num_batches_tracked"]

@@ -158,13 +158,21 @@ def test_commands_that_cannot_take_part(start, arguments, message):
         start(*arguments, command="echo parameters are not commands")
 
 
-def test_a_slurm_job_is_cancelled(start, tmp_path, monkeypatch):
-    for name, body in {"sbatch": 'echo Submitted batch job 42; exec "$@"', "scancel": 'echo "$@" > cancelled'}.items():
+@pytest.mark.parametrize(
+    ("submitted", "cancelled"),
+    [
+        ("Submitted batch job 42", "42"),
+        ("Submitted batch job 42 on cluster gpu", "--clusters=gpu 42"),
+        ("42;gpu", "--clusters=gpu 42"),
+    ],
+)
+def test_a_slurm_job_is_cancelled(start, tmp_path, monkeypatch, submitted, cancelled):
+    for name, body in {"sbatch": f'echo "{submitted}"; exec "$@"', "scancel": 'echo "$@" > cancelled'}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     start("sbatch", sys.executable, SCRIPT)._close()
-    assert (tmp_path / "cancelled").read_text() == "--quiet 42\n"
+    assert (tmp_path / "cancelled").read_text() == f"--quiet {cancelled}\n"
 
 
 def test_a_minimum_batch_size_needs_a_declared_one():
