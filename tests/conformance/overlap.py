@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from unittest import mock
 
@@ -64,7 +64,8 @@ def _expected(learner: Learner) -> list[Round]:
         task = TrainingTask(number, 1, BATCH_SIZE, _rate(number), seed=number)
         metrics = learner.evaluate_before_training(version, task).metrics
         start = following if number in TAKEN_OVER else version
-        result = following = trained = received(learner.train(start, task).weights)
+        # A task of its own, because a learner may rely on getting the evaluated model in the same task.
+        result = following = trained = received(learner.train(start, replace(task, progress=Progress())).weights)
         if number in TAKEN_OVER:
             following = received(
                 {name: version[name] + (t - start[name]) if _is_float(t) else t for name, t in trained.items()}

@@ -242,7 +242,9 @@ class Session:
             elif code != 0:
                 self._display.note(f"{name} ended with exit status {code}; see {self._supervisor.log(name)}")
         for name, code in codes.items():
-            if saving and (code is None or code < 0 or code == LearnerExit.SCRIPT_UNFINISHED):
+            # An aggregator has no script, and the run does not need an evaluator that has ended earlier.
+            needed = name in self._direct and not self._evaluates(name)
+            if saving and code != 0 and (needed or code == LearnerExit.SCRIPT_UNFINISHED):
                 message = f"the model is published, but the script of {name} failed after its loop or was stopped"
                 raise ScriptUnfinishedError(f"{message}, so what it saves may be missing or incomplete", name)
 

@@ -57,6 +57,8 @@ class ScriptLearner(Learner):
         """Whether the site has the published model, so that the script must get it and finish."""
         self._ended = False
         self._states = KeptStates(context)
+        self._untrained_state: str | None = None
+        """The kept state that the script has begun with; None once it has trained, and empty if that has diverged."""
         self._start()
         ScriptLearner._current = self
         atexit.register(self._close)
@@ -196,8 +198,7 @@ class ScriptLearner(Learner):
 
     def _start(self) -> None:
         self._job = Job(self._command, self.context, self._states)
-        self._untrained_state: str | None = self._job.settings.current_state or self._states.initial
-        """The kept state that the script has begun with; None once it has trained."""
+        self._untrained_state = self._job.settings.current_state or self._states.initial
 
     def _must_rewind(self) -> bool:
         """Whether a Trainer has to start again to train from the right state, as it has when a round is repeated."""
