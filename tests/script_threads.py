@@ -7,7 +7,7 @@ import shutil
 import sys
 import threading
 import traceback
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
@@ -37,7 +37,7 @@ class _Keeper:
             pass
         except Exception:  # noqa: BLE001 - a process would print it, too
             traceback.print_exc()
-        if self._folder.exists():
+        with suppress(FileNotFoundError):  # The learner may remove the folder at any time.
             (self._folder / "status.tmp").write_text(str(status))
             (self._folder / "status.tmp").replace(self._folder / "status")
 

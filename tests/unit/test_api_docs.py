@@ -87,6 +87,8 @@ ABOUT_VALUES = {
     "ClassesBalancedLocally",
     "ColumnConstant",
     "ExamplesOneAtATime",
+    "FrozenTensorChanged",
+    "IntegersRounded",
     "LocalBaselineFailed",
     "LossInMicroBatches",
     "RowsDropped",

@@ -22,7 +22,13 @@ from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradients import Correction, GradientTerm, ProximalTerm
 from metisfl_learner.adapters.torch.identities import parameters_in_state
 from metisfl_learner.adapters.torch.personal import PersonalTensors
-from metisfl_learner.adapters.torch.sending import Send, constant_tensors, loading_warning, roles, sending_warnings
+from metisfl_learner.adapters.torch.sending import (
+    Send,
+    constant_tensors,
+    roles,
+    warn_of_missing_parameters,
+    warn_of_other_values,
+)
 from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
 from metisfl_learner.members import declare
@@ -64,8 +70,7 @@ class ModuleLearner(Learner):
         context.layouts.differ = current != earlier
         if context.earlier_layout:
             warn_of_earlier_layout(context)
-        for warning in sending_warnings(model):
-            context.warn(*warning)
+        warn_of_missing_parameters(model, context.warn)
         self._constants: dict[str, int] | None = None
         """The checksums of the tensors that training must not change."""
         self._tensor_names = names = self._sent_names()
@@ -168,7 +173,7 @@ class ModuleLearner(Learner):
 
     def _load_tensors(self, weights: Weights) -> None:
         if differing := state.load(self.model, self._tensor_names.own(weights)):
-            self.context.warn(*loading_warning(differing[0]))
+            warn_of_other_values(differing[0], self.context.warn)
 
     def _load(self, weights: Weights) -> None:
         self._load_tensors(weights)

@@ -16,7 +16,13 @@ from metisfl_learner.adapters.torch import quantized, shards
 from metisfl_learner.adapters.torch import weights as state
 from metisfl_learner.adapters.torch.checksums import changed, checksums
 from metisfl_learner.adapters.torch.identities import memory_of, parameters_in_state, parameters_outside_state
-from metisfl_learner.adapters.torch.sending import Send, constant_tensors, loading_warning, roles, sending_warnings
+from metisfl_learner.adapters.torch.sending import (
+    Send,
+    constant_tensors,
+    roles,
+    warn_of_missing_parameters,
+    warn_of_other_values,
+)
 from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names, unwrapped
 from metisfl_learner.learner import Array, Weights
 
@@ -44,7 +50,8 @@ class ScriptModule:
         self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
         self.sharded = bool(self._sharded_tensors())
-        self.warnings = dict(sending_warnings(module))
+        self.warnings: dict[str, str] = {}
+        warn_of_missing_parameters(module, self.warnings.setdefault)
         self._constants = checksums(constant_tensors(module, found))
         self._known = {name: parameter.requires_grad for name, parameter in module.named_parameters()}
         """Whether each parameter needed a gradient when the loop began."""
@@ -70,7 +77,7 @@ class ScriptModule:
         # Each array of a sharded model is a memory map with a file descriptor of its own, so few may exist at once.
         rest = {name: weights[name].copy() if sharded else weights[name] for name in weights if name not in sharded}
         if rest and (differing := state.load(self._module, self._names.own(rest))):
-            self.warnings.update([loading_warning(differing[0])])
+            warn_of_other_values(differing[0], self.warnings.setdefault)
         if not weights.keys().isdisjoint(self.frozen):
             self._constants = checksums(constant_tensors(self._module, self._roles))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Literal, TypeAlias
@@ -77,23 +77,22 @@ def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]
     return outside | {name: tensor for name, tensor in frozen.items() if name not in found.ties}
 
 
-def sending_warnings(module: nn.Module) -> Iterator[tuple[str, str]]:
-    """Reasons and messages."""
+def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], object]) -> None:
     if names := [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]:
-        message = (
+        warn(
+            "ParameterNotInState",
             f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
-            "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send"
+            "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send",
         )
-        yield "ParameterNotInState", message
 
 
-def loading_warning(name: str) -> tuple[str, str]:
+def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
     """For a name that `weights.load` has returned."""
-    message = (
+    warn(
+        "GlobalModelIgnored",
         f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
-        "those of another model; check the model's code for loading, and keep tensors at the site with send"
+        "those of another model; check the model's code for loading, and keep tensors at the site with send",
     )
-    return "GlobalModelIgnored", message
 
 
 def _is_rounded_by_mean(value: object) -> bool:
