@@ -6,8 +6,6 @@ import importlib
 from collections.abc import Sized
 from typing import Any
 
-import torch
-
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Loop, refusals
@@ -88,9 +86,7 @@ def _evaluate(trainer: Any) -> dict[str, Any]:
     (metrics,) = trainer.fit_loop.epoch_loop.val_loop.run() or [{}]
     connector._first_loop_iter, trainer.training = first_iteration, True
     device = trainer.strategy.root_device
-    return {
-        name: trainer.strategy.reduce(torch.as_tensor(metrics[name]).to(device, copy=True)) for name in sorted(metrics)
-    }
+    return {name: trainer.strategy.reduce(metrics[name].to(device, copy=True)) for name in sorted(metrics)}
 
 
 def _held_out(trainer: Any) -> int:
