@@ -88,6 +88,7 @@ nav:
       - Hiding whole learners: privacy/hidden-learners.md
       - Site policy: privacy/site-policy.md
       - The ledger: privacy/ledger.md
+      - Row sets: privacy/row-sets.md
       - Certificates and access: privacy/security.md
       - Who can do what: privacy/threats.md
   - Operations:
@@ -116,6 +117,7 @@ nav:
       - Accuracy: measurements/accuracy.md
       - Slow lines: measurements/slow-lines.md
       - Analyses against the libraries: measurements/analyses.md
+      - Refused row sets: measurements/row-sets.md
       - Cost of privacy: measurements/cost-of-privacy.md
   - Internals:
       - Architecture: internals/architecture.md

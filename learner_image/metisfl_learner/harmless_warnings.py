@@ -41,6 +41,7 @@ _FROM_CODE_OR_SETTINGS = {
     "TermNotApplied",
 }
 _FROM_MACHINE_OR_FILES = {
+    "BudgetRecordLost",
     "GpuNotUsed",
     "LearnerStateAhead",
     "LearnerStateLost",

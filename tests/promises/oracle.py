@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter, defaultdict
+from itertools import combinations
 
 import numpy as np
 
@@ -159,6 +160,9 @@ def _only_allowed_parameters_reach_the_class(allowed, starts):
     for entry in (entry for start in starts for entry in start.noted("created")):
         for name, value in entry["parameters"].items():
             assert {value, "*"} & set((allowed | own).get(name, ())), f"the class got {name}={value}"
+    for entry in _entries(starts):
+        for name, value in entry.get("parameters", {}).items():
+            assert {value, "*"} & set(allowed.get(name, ())), f"an analysis got {name}={value}"
 
 
 @promise("table.columns")
@@ -171,6 +175,10 @@ def _only_listed_columns_are_read(allowed, starts):
             declared = {column["name"] for column in table.get("columns", ())} | {table.get("person", "row")}
             declared -= {_value(start.start.policy, "table.person")}
             assert declared <= set(allowed), f"{sent.kind} for a table with {declared}"
+            for name, value in sent.terms.get("parameters", {}).items():
+                listed = start.start.policy.get("parameters", {}).get(name, ())
+                is_chosen = name in start.start.parameters or value in listed
+                assert is_chosen or not name.startswith("table.missing"), f"{sent.kind} with {name}={value}"
 
 
 @promise("table.person")
@@ -301,6 +309,24 @@ def _only_listed_analyses_are_imported_and_answered(_, starts):
 @promise("maxSums")
 def _sums_are_limited(most, starts):
     assert len(_each(starts, "sums")) <= most
+
+
+@promise("rowSets")
+def _sums_are_over_equal_or_distinct_rows(_, starts):
+    """Only studies of the column `row` are drawn with this field, so its markers are the rows that are left out."""
+    left_out = {
+        frozenset(filter(None, "|".join(answer.terms.get("parameters", {}).values()).split("|")))
+        for answer, _ in _analysed(starts)
+    }
+    for one, other in combinations(left_out, 2):
+        assert len(one ^ other) >= starts[0].start.policy["table"]["minCount"], f"sums that differ by {one ^ other}"
+
+
+@promise("rowSetExceptions")
+def _an_exception_allows_no_other_study(_, starts):
+    """No study has the code that is drawn, because codes depend on the record's key."""
+    assert not any(entry.get("outcome") == "allowed" for start in starts for entry in start.ledger)
+    return any(start.refused("rowSets") for start in starts)
 
 
 @promise("minTimeStep")

@@ -16,6 +16,7 @@ from tests.promises import accountant, oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
+from tests.promises.row_sets import draw_row_sets
 from tests.promises.run import run
 
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
@@ -63,6 +64,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     reached_by_analyses, analysed = await check_seeds(range(1001, 1008), tmp_path, draw_analyses)
     assert {field.partition(".")[0] for field in reached_by_analyses} == set(POLICY_OF_ANALYSES)
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
+    reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
     assert reached | reached_by_analyses == set(oracle.PROMISES)
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
@@ -75,6 +77,15 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert any("budget is spent" in sent.text for start in starts for sent in start.sent)
     assert any(start.start.members and start.updates for start in starts)
     assert any(sent.terms["evaluator"] for start in starts for sent in start.of_kind("evaluation"))
+
+
+@pytest.mark.timeout(300)
+async def test_no_study_leaves_out_a_few_rows(tmp_path):
+    reached, stories = await check_seeds([2002, 2003], tmp_path, draw_row_sets)
+    assert reached == {"rowSets", "rowSetExceptions", "parameters", "table.columns"}
+    for story in stories:
+        assert sum(start.refused("rowSets") for start in story) == 2
+        assert sum(bool(start.of_kind("sums")) for start in story) == 2
 
 
 @pytest.mark.slow

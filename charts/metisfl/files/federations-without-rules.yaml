@@ -233,6 +233,14 @@ spec:
                     maximum: 1000000
                     minimum: 1
                     type: integer
+                  analysedRows:
+                    enum:
+                    - Available
+                    - Complete
+                    type: string
+                    description: 'For analyses. Available, the default: each analysis leaves out the rows that lack a value
+                      that it needs. Complete: all analyses use the same rows, those with a value in every column that any
+                      of them reads. Their results then cannot differ by a few rows, which a site''s policy may refuse.'
                 required:
                 - columns
                 type: object

@@ -238,6 +238,14 @@ spec:
                     maximum: 1000000
                     minimum: 1
                     type: integer
+                  analysedRows:
+                    enum:
+                    - Available
+                    - Complete
+                    type: string
+                    description: 'For analyses. Available, the default: each analysis leaves out the rows that lack a value
+                      that it needs. Complete: all analyses use the same rows, those with a value in every column that any
+                      of them reads. Their results then cannot differ by a few rows, which a site''s policy may refuse.'
                 required:
                 - columns
                 type: object
@@ -2461,6 +2469,8 @@ spec:
                 self.table.statistics in [''Disabled'', ''Private'']'
               message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and
                 have no noise; declare min and max, and set it to Private'
+            - rule: '!(has(self.table) && has(self.table.analysedRows)) || has(self.analyses)'
+              message: table.analysedRows requires analyses
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || self.selection.type == ''All'''
               message: 'protocol.synchronous.overlap requires selection.type All: a learner must know that it takes part in

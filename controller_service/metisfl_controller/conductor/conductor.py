@@ -467,7 +467,7 @@ class Conductor:
         if command.task.kind is Kind.TRAIN:
             self.privacy.fill(message, command.task.learner, self.federation.spec.termination.max_rounds)
         if command.evaluate:
-            self.privacy.evaluates(command.task.base_version)
+            self.privacy.evaluates(command.task.base_version, command.task.learner)
         self.requests.fill(message, command.task.kind)
         if command.task.kind is Kind.INITIALISE:
             message.without_ties = self.connections.ties_are_known(command.task.learner)

@@ -109,6 +109,8 @@ class LearnerCalls:
         learner = self._conductor.connections.join(request)
         if self._conductor.statistics is not None and not request.only_to_leave:
             self._conductor.statistics.splits.joined(learner)
+        if not (learner.evaluator or request.only_to_leave):
+            self._conductor.privacy.joined(learner.id, self._conductor.federation.spec)
         return learner
 
     def terms(self, learner: Learner) -> pb.JoinResponse:

@@ -6,9 +6,11 @@ from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
 
+import numpy as np
+
 from metisfl.api import PrivacyDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.differential_privacy.accountant import as_divergences, epsilon_of
+from metisfl.differential_privacy.accountant import Divergences, as_divergences, epsilon_of
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
 from metisfl.federation.guarantee import guarantee_of
@@ -17,6 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.transport import CodecName
 from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.spenders import Spenders
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.committed import CommittedState
@@ -53,6 +56,10 @@ class PrivacyAccount:
         self._committed = committed
         self._metrics = metrics
         self._background = background
+        self._spenders = Spenders(committed, background)
+        self._evaluated_before: dict[str, int] = {}
+        """For late learners: the newest version that had been evaluated when they joined."""
+        self._private_statistics = spec.table is not None and spec.table.is_private
         self._planned: PlannedRound | None = None
         self._saving = False
         self.spent = committed.store.spent_before
@@ -78,6 +85,8 @@ class PrivacyAccount:
     async def start(self, plan: PartitionPlan, *, is_group: bool) -> None:
         """Warn of what the stored state does not say about the learners' rows. Raises StateError."""
         committed = self._committed
+        if self.noise.facts.at_learners:
+            await self._spenders.start()
         # The parent of a group continues in the same way, and reports it.
         if committed.store.earlier_uids and not is_group and not committed.unknown_privacy:
             if committed.latest is not None and committed.latest.version > 0 and not self.spent.divergences.any():
@@ -112,35 +121,62 @@ class PrivacyAccount:
         self._set(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
         await self._committed.in_store(self._save)
 
-    def evaluates(self, version: int) -> None:
+    def joined(self, learner: str, spec: FederationSpec) -> None:
+        """A learner that trains has joined. `spec`: the current one."""
+        if self.noise.facts.at_learners and self._spenders.joined(learner, spec):
+            self._evaluated_before[learner] = max(self._evaluated, default=-1)
+
+    def evaluates(self, version: int, learner: str) -> None:
         """A learner is asked for the metrics of this version."""
-        if self._spec is not None and self._spec.private_evaluations and version not in self._evaluated:
+        if self._spec is None or not (most := self._spec.private_evaluations):
+            return
+        if version not in self._evaluated:
             self._evaluated.add(version)
             self._show()
+        # Each version counts once, and only a learner's own record keeps it from evaluating too many.
+        is_repeated = version <= self._evaluated_before.get(learner, -1)
+        if self._spenders[learner].is_late and (is_repeated or self._holds_models or len(self._evaluated) > most):
+            self.cannot_know("if a learner that joined late had another name before, its held-out rows have paid twice")
 
     def warned(self, reasons: Collection[str]) -> None:
         """A learner has sent warnings."""
         if self._spec is not None and self._spec.private_evaluations and WarningReason.SPLIT_CHANGED in reasons:
             self.cannot_know("rows have moved between training and evaluation, and may have paid for both")
+        if WarningReason.BUDGET_RECORD_LOST in reasons:
+            self.cannot_know("a learner has lost a part of the record of what its rows have cost")
+        if WarningReason.EARLIER_PRIVACY_UNKNOWN in reasons:
+            self.cannot_know("the group behind an aggregator may have spent more than it reports")
 
     def fill(self, task: pb.Task, learner: str, rounds: int) -> None:
         """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
         if not self.noise.facts.at_learners:
             return
+        self._spenders.has_begun = True
         task.privacy.rounds = rounds
-        store = self._committed.store
-        if learner in self._committed.contributions:
-            # In case it has lost its volume.
-            task.privacy.divergences.extend(self.spent.divergences)
-        elif store.earlier_uids:
-            # It may have taken part in the earlier federation under another name.
-            task.privacy.divergences.extend(store.spent_before.divergences)
+        task.privacy.reported_epsilon = self._spenders[learner].epsilon
+        if (known := self._known_of(learner)).any():
+            task.privacy.divergences.extend(known)
 
-    def reported(self, report: pb.TrainingReport) -> None:
+    def _known_of(self, learner: str) -> Divergences:
+        """The most that its rows can have cost, in case it has no record of its own."""
+        assert self._spec is not None
+        if self._spenders.may_have_spent(learner):
+            return self.spent.divergences
+        store, known = self._committed.store, as_divergences()
+        if store.earlier_uids:
+            # It may have taken part in the earlier federation under another name.
+            known = store.spent_before.divergences
+        if self._private_statistics:
+            with suppress(BudgetSpentError):
+                known = np.maximum(known, statistics_cost(float(self._spec.epsilon), float(self._spec.delta)))
+        return known
+
+    def reported(self, learner: str, report: pb.TrainingReport) -> None:
         """A whole update has arrived, whether or not it counts. The store writes in order, so the loss is on disk
         before a version or a masked sum that contains the update."""
         if not self.noise.facts.at_learners:
             return
+        self._spenders.reported(learner, report.privacy.epsilon)
         spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences))
         if not self.spent.covers(spent):
             self._set(self.spent.at_least(spent))

@@ -38,8 +38,8 @@ class UploadValidator:
     why_late: Callable[[TaskId], str]
     handle: Callable[[m.Event], None]
     log: ContextLogger
-    on_report: Callable[[pb.TrainingReport], None] = lambda report: None
-    """Gets the report of every complete upload, also if it does not count."""
+    on_report: Callable[[str, pb.TrainingReport], None] = lambda learner, report: None
+    """Gets the learner and the report of every complete upload, also if it does not count."""
     encrypted_flaw: Callable[[str, Buffer], Awaitable[str | None]] | None = None
     """Set if training results are encrypted: see `Summation.flaw`. It replaces the search for values that are not
     finite."""
@@ -67,7 +67,7 @@ class UploadValidator:
         return await asyncio.shield(upload.validation)
 
     async def _validate(self, upload: Upload) -> tuple[pb.Outcome.ValueType, str]:
-        self.on_report(upload.report)
+        self.on_report(upload.task.learner, upload.report)
         flaw = await self._flaw(upload)
         task = upload.task
         while self.will_expect(task) and not self._closed:

@@ -28,6 +28,37 @@ class Spent:
         return Spent(max(self.epsilon, other.epsilon), np.maximum(self.divergences, other.divergences))
 
 
+@dataclass(frozen=True)
+class Spender:
+    """A learner with its own budget."""
+
+    epsilon: float = 0.0
+    """The largest that it has reported."""
+
+    is_late: bool = False
+    """It first joined after training had begun, and may be a site that had another name before."""
+
+
+class SpenderTable:
+    """The table `privacy_spenders`. Rows of the federations that this one continues are ignored."""
+
+    def __init__(self, database: sqlite3.Connection, uid: str) -> None:
+        self._database = database
+        self._uid = uid
+
+    def read(self) -> dict[str, Spender]:
+        rows = self._database.execute(
+            "SELECT learner, epsilon, is_late FROM privacy_spenders WHERE uid = ?", (self._uid,)
+        )
+        return {learner: Spender(epsilon, bool(is_late)) for learner, epsilon, is_late in rows}
+
+    def write(self, changed: Mapping[str, Spender]) -> None:
+        rows = [(self._uid, learner, each.epsilon, each.is_late) for learner, each in changed.items()]
+        self._database.execute("BEGIN IMMEDIATE")
+        with self._database:
+            self._database.executemany("INSERT OR REPLACE INTO privacy_spenders VALUES (?, ?, ?, ?)", rows)
+
+
 class PrivacyTable:
     """The table `privacy_spent`."""
 

@@ -189,6 +189,15 @@ CREATE TABLE IF NOT EXISTS learner_code (
   sha256      TEXT NOT NULL
 );
 
+-- What each learner has reported of its budget: see `Spender` in `state/privacy.py`.
+CREATE TABLE IF NOT EXISTS privacy_spenders (
+  uid     TEXT NOT NULL,
+  learner TEXT NOT NULL,
+  epsilon REAL NOT NULL,
+  is_late INTEGER NOT NULL,
+  PRIMARY KEY (uid, learner)
+);
+
 -- How learners hold out the rows of spec.table: see `state/splits.py`.
 CREATE TABLE IF NOT EXISTS splits (
   learner     TEXT PRIMARY KEY,

@@ -44,7 +44,7 @@ from metisfl_controller.state.inspection import RESTORE, check_file, check_histo
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code, write_learner_code
 from metisfl_controller.state.masked_sums import MaskedSums
 from metisfl_controller.state.models import Allocate, read_model, remove_unfinished, write_model
-from metisfl_controller.state.privacy import PrivacyTable
+from metisfl_controller.state.privacy import PrivacyTable, SpenderTable
 from metisfl_controller.state.records import (
     DiskFailedError,
     LearnerEvaluation,
@@ -149,6 +149,7 @@ class Store:
         self.spent_before = self.privacy.newest()
         """The privacy that had been spent when this controller started."""
         self._masked_sums = MaskedSums(self._database, self.directory)
+        self.spenders = SpenderTable(self._database, uid)
         self.splits = SplitTable(self._database)
         self.statistics = StatisticsTables(self._database, uid)
         self.analyses = AnalysisTables(self._database)

@@ -99,7 +99,7 @@ class BuiltIn(Analysis):
         return np.zeros(self.used(rows).sum(), np.intp) if by is None else self.values(rows, by).astype(np.intp)
 
     def left_out(self, rows: Rows) -> int:
-        return int((~self.used(rows)).sum())
+        return int((~self.used(rows)).sum()) + rows.incomplete
 
     def small(self, counts: Any) -> NDArray[np.bool_]:
         return is_small(counts, self.table.min_count)
@@ -112,7 +112,8 @@ class BuiltIn(Analysis):
         left_out, found = self.shown(totals["left_out"]), list(problems)
         if left_out != 0:
             count = f"fewer than {self.table.min_count} rows" if left_out is None else f"{left_out:,} of the rows"
-            message = f"left out {count} for a missing value in {listed(self.required, 'or')}"
+            where = "a column of any analysis" if self.table.has_complete_rows else listed(self.required, "or")
+            message = f"left out {count} for a missing value in {where}"
             found.append(Problem(reason=ProblemReason.ROWS_LEFT_OUT, message=message))
         return {
             "rows": None if rows is None else self.shown(rows),

@@ -81,6 +81,9 @@ class Rows:
     cache: dict[str, Any] = field(default_factory=dict, repr=False)
     """For what is expensive to compute again in each step of one analysis. It is empty after a restart."""
 
+    incomplete: int = field(default=0, kw_only=True)
+    """The number of further rows, which `table.analysedRows: Complete` has removed."""
+
     def __getitem__(self, name: str) -> NDArray[np.float64]:
         return self.columns[name]
 

@@ -151,6 +151,9 @@ class WarningReason(StrEnum):
     rows. It says which rows it uses."""
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
+    BUDGET_RECORD_LOST = "BudgetRecordLost"
+    """A learner's state directory was lost or restored from a backup, and the controller's record cannot replace all of
+    it. The reported ε is then a lower bound."""
     NOISE_RAISED = "NoiseRaised"
     """The rest of a site's own privacy budget needs more noise than the federation's settings."""
     METRICS_WITHHELD = "MetricsWithheld"

@@ -63,6 +63,7 @@ def ledger(state_dir: Path | None, as_json: bool, only_left: bool) -> None:
 def _show_left(state_dir: Path, *, as_json: bool, asked: bool) -> None:
     from metisfl.sites.record import Link
     from metisfl.sites.record_text import left_lines, left_of
+    from metisfl.sites.row_history import notice_lines
 
     if (link := Link.read(state_dir)) is None:
         if asked:
@@ -72,4 +73,5 @@ def _show_left(state_dir: Path, *, as_json: bool, asked: bool) -> None:
     elif as_json:
         click.echo(json.dumps({"stateDir": str(state_dir), **left_of(link)}))
     else:
-        click.echo("\n".join(left_lines(left_of(link))))
+        similar = [f"    {'similar rows':<12} {line}" for line in notice_lines(link.record)]
+        click.echo("\n".join([*left_lines(left_of(link)), *similar]))

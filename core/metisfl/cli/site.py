@@ -207,6 +207,7 @@ def _description(folder: SiteFolder, settings: Site, study: Study, whole: bool) 
     yield f"Study {study.name}: {state}; offered on {offer.issued:%Y-%m-%d}, until {offer.expires:%Y-%m-%d}"
     if study.result and study.result.message:
         yield f"  {study.result.message}"
+    yield from (f"  {line}" for line in review.similar_rows(folder, settings, offer))
     yield from summary.asked(offer, folder.parameters(dataset))
     if earlier is not None and (changed := summary.changed_terms(offer.terms, earlier.terms)):
         yield f"Terms that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"

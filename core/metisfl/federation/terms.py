@@ -15,6 +15,7 @@ from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacyUnit
 from metisfl.spec.server_optimizer import ServerOptimizerType
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import (
+    ANALYSED_ROWS,
     ANALYSES,
     CONTROL_VARIATES,
     KNOWN,
@@ -187,6 +188,8 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
         needs.append(Need(TABLES, "spec.table is set", "create the federation without it"))
     if spec.table is not None and spec.table.person is not None:
         needs.append(Need(STABLE_SPLIT, "table.person is set", "create the federation without it"))
+    if spec.table is not None and spec.table.analysed_rows is not None:
+        needs.append(Need(ANALYSED_ROWS, "table.analysedRows is set", "create the federation without it"))
     if spec.table is not None and spec.table.event is not None:
         needs.append(Need(VALIDATION, "table.event is set", "create the federation without it"))
     if spec.table is not None and spec.evaluates_only:

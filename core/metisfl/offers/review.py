@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import json
+import os
 import subprocess
 import sys
 import warnings
@@ -15,9 +16,13 @@ from pathlib import PurePosixPath
 from packaging.requirements import Requirement
 
 from metisfl.offers import OfferError
+from metisfl.offers.folder import SiteFolder
 from metisfl.offers.offer import Offer
 from metisfl.offers.settings import Site
+from metisfl.sites.budget_file import RecordError
 from metisfl.sites.policy import PolicyFile
+from metisfl.sites.record import Record, records_folder
+from metisfl.sites.row_history import notice_lines
 
 _CHECK_SECONDS = 120
 
@@ -49,6 +54,19 @@ def conflicts(site: Site, offer: Offer, *, started: bool = False) -> list[str]:
     if terms.scheme.facts.encrypted and dataset.model_key is None:
         found.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
     return found
+
+
+def similar_rows(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
+    """What the study's learner has found when it compared its rows with those of earlier analyses."""
+    if offer.terms.dataset not in site.spec.datasets:
+        return []
+    record = Record(
+        records_folder(os.environ, None) or folder.root / "budgets", site.spec.policy(offer.terms.dataset).dataset
+    )
+    try:
+        return notice_lines(record, offer.terms.study)
+    except RecordError as error:
+        return [str(error)]
 
 
 def missing_packages(offer: Offer) -> list[str]:

@@ -59,6 +59,8 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
             return "asked for sums", [*_fields(entry, "examples"), f"{question}…" if more else question]
         case "analysis":
             return "asked to analyse", [*(_fields(entry, "name", "step") or ["census"]), *_fields(entry, "examples")]
+        case "similarRows":
+            return "compared rows", [f"{entry['outcome']}: {entry['message']}"]
         case "ready":
             sizes = _fields(entry, "trainExamples", "testExamples")
             return "sent sizes", [*sizes, _listed("names of", entry.get("inputNames", []), "kind")]

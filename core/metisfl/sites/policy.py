@@ -6,6 +6,7 @@ The site writes it, and it is never sent. `metisfl_learner.privacy.rules` enforc
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
@@ -52,6 +53,15 @@ def _type_or_entrypoint(text: str) -> str:
 _Analysis = Annotated[str, Field(max_length=256), AfterValidator(_type_or_entrypoint)]
 
 
+def _study_and_code(text: str) -> str:
+    if not re.fullmatch(r".+/[0-9a-f]{12}", text):
+        raise ValueError("must be a study's name and code as its refusal shows them, such as relapse/4f1c09aa27d3")
+    return text
+
+
+_Exception = Annotated[str, Field(max_length=300), AfterValidator(_study_and_code)]
+
+
 class MaskingPolicy(SpecModel):
     min_contributors: Annotated[int, Field(ge=3, le=MAX_LEARNERS)] = 3
     """Minimum number of updates in a sum."""
@@ -96,7 +106,8 @@ class PolicySpec(SpecModel):
     """Classes that may be imported."""
 
     parameters: Annotated[dict[ParameterKey, _Values], Field(max_length=1000)] | None = None
-    """Parameters that the federation may set, each with its allowed values. The value "*" allows all."""
+    """Parameters that the federation may set for the learner's class or for a custom analysis, each with its allowed
+    values. The value "*" allows all."""
 
     metrics: Annotated[list[MetricName], Field(max_length=1000)] | None = None
     """Metrics that may be sent. Others are dropped."""
@@ -117,6 +128,13 @@ class PolicySpec(SpecModel):
 
     max_sums: _Count | None = None
     """How many questions of analyses may be answered, over all federations."""
+
+    row_sets: Literal["Warn", "Distinct"] | None = None
+    """What happens if the rows of an analysis differ from those of an earlier one by fewer than `table.minCount`
+    persons. Warn, the default: the steward is told. Distinct: the study is refused."""
+
+    row_set_exceptions: Annotated[list[_Exception], Field(max_length=1000)] | None = None
+    """Studies that Distinct does not refuse, each as its refusal has named it."""
 
     min_time_step: PositiveDecimalString | None = None
     """Least `timeStep` of an analysis of type KaplanMeier."""
@@ -139,6 +157,10 @@ class PolicySpec(SpecModel):
 
     differential_privacy: BudgetPolicy | None = None
     """Training must have differential privacy for each example or person."""
+
+    @property
+    def refuses_similar_rows(self) -> bool:
+        return self.row_sets == "Distinct"
 
     @property
     def protected_person(self) -> str | None:

@@ -2,7 +2,8 @@
 
 It consists of `NAME.json`, with ε, and `NAME.counts`. They are two files because earlier releases rewrite the first,
 and would drop anything else in it. Everything is stored by the state directory that has spent it. A state directory's
-own files can therefore be added to the record any number of times, and count once.
+own files can therefore be added to the record any number of times, and count once. `NAME.sets` has the rows of
+analyses (`row_history`).
 """
 
 from __future__ import annotations
@@ -42,7 +43,8 @@ def limits_of(policy: PolicySpec) -> dict[str, Any]:
     fields = policy.model_dump(mode="json", by_alias=True, exclude_none=True)
     if policy.protected_person is not None:
         fields["differentialPrivacy"]["person"] = policy.protected_person
-    return {name: fields[name] for name in (*LIMITS.values(), "differentialPrivacy") if name in fields}
+    names = (*LIMITS.values(), "differentialPrivacy", *(["rowSets"] if policy.refuses_similar_rows else []))
+    return {name: fields[name] for name in names if name in fields}
 
 
 def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Path | None:
@@ -91,7 +93,7 @@ class Record:
 
     @property
     def budget(self) -> BudgetFile:
-        """Its lock covers the counts, too."""
+        """Its lock covers the counts and the row sets, too."""
         return BudgetFile(self.folder / f"{self.dataset or _USER}.json")
 
     @staticmethod

@@ -91,6 +91,7 @@ ROWS: tuple[Row, ...] = (
     *_rows("initialModel", "from file url sha256 federation", SECTION, OWN, SIMULATED),
     # A simulation refuses `statistics` unless it is Disabled, which is not the default.
     *_rows("table", "columns target event person scaling statistics minCount", SECTION, INHERITED_WHOLE, SIMULATED),
+    Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients add up no sums; use `metisfl run`"),
     Row("analyses", VALUE, INHERITED, "clients add up no sums; use `metisfl run`"),
     *_rows("training", "epochs steps batchSize learningRate", NOTHING, OWN, SIMULATED),
     # Inherited because it determines a capability that learners need to join.

@@ -52,6 +52,11 @@ class Scaling(StrEnum):
     NONE = "None"
 
 
+class RowChoice(StrEnum):
+    AVAILABLE = "Available"
+    COMPLETE = "Complete"
+
+
 class ColumnSpec(SpecModel):
     """A column that every learner's table has."""
 
@@ -121,6 +126,15 @@ class TableSpec(SpecModel):
     min_count: Annotated[int, Field(ge=1, le=1_000_000)] = 11
     """Smallest count above 0 that the statistics show. A learner that has fewer values in a column contributes nothing
     to the statistics of that column."""
+
+    analysed_rows: RowChoice | None = None
+    """For analyses. Available, the default: each analysis leaves out the rows that lack a value that it needs.
+    Complete: all analyses use the same rows, those with a value in every column that any of them reads. Their results
+    then cannot differ by a few rows, which a site's policy may refuse."""
+
+    @property
+    def has_complete_rows(self) -> bool:
+        return self.analysed_rows is RowChoice.COMPLETE
 
     @property
     def has_statistics(self) -> bool:
@@ -227,6 +241,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and "
         "have no noise; declare min and max, and set it to Private",
     ),
+    require(has("table.analysedRows").implies(has("analyses")), "table.analysedRows requires analyses"),
     require(
         equals("scaling", Scaling.RANGE).implies(_HAS_BOUNDS),
         "scaling Range requires min and max for every column of type Number, except the target",

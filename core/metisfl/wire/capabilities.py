@@ -111,6 +111,12 @@ ANALYSES = Capability(
     since="0.3.0",
     meaning="answer the questions of analyses",
 )
+ANALYSED_ROWS = Capability(
+    pb.CAPABILITY_ANALYSED_ROWS,
+    name="AnalysedRows",
+    since="0.4.0",
+    meaning="use one set of rows for all analyses",
+)
 PRIVATE_TRAINING = Capability(
     pb.CAPABILITY_PRIVATE_TRAINING,
     name="PrivateTraining",
@@ -173,6 +179,7 @@ KNOWN = (
     STABLE_SPLIT,
     COLUMN_SUMS,
     ANALYSES,
+    ANALYSED_ROWS,
     PRIVATE_TRAINING,
     OVERLAP,
     PERSONS,

@@ -29,6 +29,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.privacy.budgets import is_behind
 from metisfl_learner.tables.contribution import StatisticsNeeded
 
 
@@ -49,6 +50,7 @@ class Aggregator(Learner):
         """Identifies the task whose round `evaluate_before_training` has started."""
         self._result: TrainingResult | None = None
         """The result of that round, if another request has replaced it in the group's controller."""
+        self._is_record_checked = False
         _warn_of_group_terms(context)
 
         if context.tables.analyses:
@@ -111,6 +113,7 @@ class Aggregator(Learner):
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """Start the group's round. Its learners continue with their training after this has returned."""
+        self._check_record(task)
         self._begun, self._result = task.progress, None
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=True)
         found = self._group.run(request, self._sent(weights), task.progress, until_evaluated=True)
@@ -121,6 +124,7 @@ class Aggregator(Learner):
         return self.evaluate_without_training(weights, task.progress)
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
+        self._check_record(task)
         request = training_request(self.context.federation_uid, weights, task, time.monotonic(), evaluate=False)
         is_new = task.progress is not self._begun
         kept, self._result = self._result, None
@@ -144,6 +148,20 @@ class Aggregator(Learner):
             if result.epsilon is None
             else pb.PrivacySpent(epsilon=result.epsilon, divergences=result.divergences),
         )
+
+    def _check_record(self, task: TrainingTask) -> None:
+        """Learners without a record begin with the parent's. That does not help those with an old copy of theirs, and
+        does not cover held-out rows."""
+        plan, is_checked, self._is_record_checked = task.privacy_plan, self._is_record_checked, True
+        if is_checked or plan is None or not plan.reported_epsilon:
+            return
+        privacy = self._group.call(self._controller.federation).privacy
+        if (
+            privacy
+            and is_behind(privacy.epsilon, plan.reported_epsilon)
+            and (privacy.epsilon or "metrics" in privacy.covers)
+        ):
+            self.context.warn("BudgetRecordLost", "the group's record has less ε than this aggregator has reported")
 
     def federation_ended(self, reason: str) -> None:
         end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])

@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 
 from metisfl.analyses.sums import Sizes, Step, read_asked
 from metisfl.disclosure.sites import consenting
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.row_sets import UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.studies import read_analyses
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.rules import PolicyError, check_parameter
+from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.terms import Terms
 
 
@@ -49,6 +51,9 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
     if (kind := entry.entrypoint or entry.type) not in policy.analyses:
         needed = ", ".join(dict.fromkeys(each.entrypoint or each.type for each in analyses))
         raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
+    # The site's own parameters do not reach an analysis, so they override nothing here.
+    for name, value in sorted((entry.parameters or {}).items()):
+        check_parameter(policy, name, value, f"analysis {entry.name}")
     least = policy.min_time_step
     if entry.type is AnalysisType.KAPLAN_MEIER and least is not None and entry.step_of_time < Decimal(least):
         raise PolicyError(
@@ -63,9 +68,13 @@ class AnalysesGate:
     policy: PolicySpec | None
     record: SiteRecord
     ledger: Ledger
+    similar_rows: SimilarRows
+    used_rows: Callable[[], UsedRows] | None
+    """None for an aggregator."""
 
     def begin_answer(self, question: str, rows: int) -> None:
         asked = read_asked(question)
+        self.similar_rows.begin()
         if self.policy is not None:
             if isinstance(asked, Step):
                 _check_step(asked, self.policy)
@@ -79,9 +88,17 @@ class AnalysesGate:
             sizes, least = Sizes.of(answer), self.policy.min_examples
             if sizes.rows < least or 0 < sizes.used < least:
                 raise PolicyError("minExamples", f"an analysis needs at least {least} rows that it can use")
-            if self.policy.show_own_sums and isinstance(asked := read_asked(question), Step):
-                return asked.with_sites(answer, consenting)
+        self._compare_rows(question)
+        if self.policy is not None and self.policy.show_own_sums and isinstance(asked := read_asked(question), Step):
+            return asked.with_sites(answer, consenting)
         return answer
+
+    def _compare_rows(self, question: str) -> None:
+        analysis = asked.analysis if isinstance(asked := read_asked(question), Step) else None
+        if self.used_rows is None:
+            self.similar_rows.repeat_notices(analysis)
+        else:
+            self.similar_rows.admit(self.used_rows(), analysis)
 
 
 def _check_step(step: Step, policy: PolicySpec) -> None:

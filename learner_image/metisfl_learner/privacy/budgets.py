@@ -174,15 +174,20 @@ class Budgets:
         with fatal_if_unusable(), self._file.locked() as accounts:
             yield accounts
 
-    def charge(self, terms: Terms, steps: Steps, known: Sequence[float], warn: Warn) -> Charge:
-        """Blocks until the charge is on disk. `known`: what the controller says was spent, see `pb.PrivacyPlan`.
+    def charge(self, terms: Terms, steps: Steps, known: Sequence[float], warn: Warn, reported: float = 0.0) -> Charge:
+        """Blocks until the charge is on disk. `known`, `reported`: what the controller says was spent, see
+        `pb.PrivacyPlan`.
 
         Raises OutOfBudgetError if the federation's budget does not allow the steps, and FatalError if the site's does
         not or if a file cannot be used.
         """
         assert terms.differential_privacy is not None
         with self.locked() as accounts:
-            budget = _federation_budget(terms, steps, accounts, known)
+            is_lost = is_behind(_recorded_epsilon(terms, steps, accounts), reported)
+            budget = _federation_budget(terms, steps, accounts, known, is_lost=is_lost)
+            if is_lost and terms.private_metrics:
+                # The controller only knows what the training rows have cost.
+                warn("BudgetRecordLost", "this learner has lost the record of what its held-out rows have cost")
             try:
                 noise = planned = steps.noise(budget, terms.differential_privacy)
                 after = steps.charged(budget, planned, terms.differential_privacy)
@@ -200,8 +205,22 @@ class Budgets:
         return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent))
 
 
-def _federation_budget(terms: Terms, steps: Steps, accounts: Sequence[Account], known: Sequence[float]) -> Budget:
-    """A federation that continues others begins with what they have spent."""
+def is_behind(recorded: float, reported: float) -> bool:
+    """Whether a record has less ε than its learner has reported, apart from rounding."""
+    return recorded < reported * (1 - 1e-9)
+
+
+def _recorded_epsilon(terms: Terms, steps: Steps, accounts: Sequence[Account]) -> float:
+    assert terms.differential_privacy is not None
+    spent = largest(each.divergences for each in accounts if each.federation == steps.account(terms.federation_uid))
+    return Budget(terms.differential_privacy.epsilon, terms.differential_privacy.delta, spent).spent_epsilon
+
+
+def _federation_budget(
+    terms: Terms, steps: Steps, accounts: Sequence[Account], known: Sequence[float], *, is_lost: bool
+) -> Budget:
+    """A federation that continues others begins with what they have spent. `is_lost`: its account is missing, or is an
+    old copy."""
     assert terms.differential_privacy is not None
     epsilon, delta = terms.differential_privacy.epsilon, terms.differential_privacy.delta
     names = list(map(steps.account, (terms.federation_uid, *terms.earlier_uids)))
@@ -212,11 +231,11 @@ def _federation_budget(terms: Terms, steps: Steps, accounts: Sequence[Account], 
             "this federation has spent its budget with unit Example or another table.person, so the ε of a person is "
             "not known: start a new federation",
         )
-    for account in accounts:
-        if account.federation == names[0]:
-            return Budget(epsilon, delta, account.divergences, account.order)
+    own = next((each for each in accounts if each.federation == names[0]), None)
+    if own is not None and not is_lost:
+        return Budget(epsilon, delta, own.divergences, own.order)
     try:
-        inherited = [each.divergences for each in accounts if each.federation in names[1:]]
-        return Budget(epsilon, delta, largest([as_divergences(known), *inherited]))
+        recorded = [each.divergences for each in accounts if each.federation in names]
+        return Budget(epsilon, delta, largest([as_divergences(known), *recorded]), own.order if own else None)
     except ValueError as error:
         raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error

@@ -28,6 +28,8 @@ from metisfl_learner.usage import Usage
 from metisfl_learner.user_code.checks import LearnerError
 
 if TYPE_CHECKING:
+    from metisfl.sites.record import Record
+    from metisfl.sites.row_sets import UsedRows
     from metisfl_learner.privacy.analyses import AnalysesGate
     from metisfl_learner.privacy.approval import Approval
     from metisfl_learner.privacy.questions import Questions, StatisticsGate
@@ -52,16 +54,18 @@ class Gate:
         safeguards: Safeguards | None = None,
         *,
         record: SiteRecord | None = None,
+        row_record: Record | None = None,
         approval: Approval | None = None,
         share_metrics: bool = True,
         share_sums: bool = True,
         is_external: bool = False,
     ) -> None:
         """`rules`: of the site's policy file. Without `budgets`, differential privacy is refused. `is_external`: see
-        `check_analyses`."""
+        `check_analyses`. `row_record`: keeps the rows of analyses; by default that of `record`."""
         self.ledger = ledger or Ledger()
         self.safeguards = safeguards or Safeguards()
         self.record = record or SiteRecord()
+        self._row_record = row_record or self.record.record
         self._rules = rules
         self._approval = approval
         self._budgets = budgets
@@ -164,17 +168,28 @@ class Gate:
     # ---- what is asked for
 
     def begin_sums(
-        self, terms: Terms, rows: int | None, log: ContextLogger, warnings: PendingWarnings
+        self,
+        terms: Terms,
+        rows: int | None,
+        log: ContextLogger,
+        warnings: PendingWarnings,
+        used_rows: Callable[[], UsedRows] | None = None,
     ) -> AnalysesGate | StatisticsGate:
-        """`rows`: the site's own training rows; None for an aggregator. Returns the part of the gate that each answer
-        passes: `begin_answer` before it is computed, and `release_answer` afterwards. These also raise ValueError."""
+        """`rows`: the site's own training rows; None for an aggregator. `used_rows`: see `StatisticsNeeded`.
+
+        Returns the part of the gate that each answer passes: `begin_answer` before it is computed, and `release_answer`
+        afterwards. These also raise ValueError.
+        """
         # Imported only here, because learners without a table start faster without pydantic.
         from metisfl_learner.privacy.analyses import AnalysesGate
         from metisfl_learner.privacy.questions import Questions, StatisticsGate
+        from metisfl_learner.privacy.similar_rows import SimilarRows
 
         policy = None if self._rules is None else self._rules.spec
         if terms.analyses:
-            return AnalysesGate(policy, self.record, self.ledger)
+            assert used_rows is not None or rows is None
+            similar = SimilarRows(terms, policy, self._row_record, self.ledger, log)
+            return AnalysesGate(policy, self.record, self.ledger, similar, used_rows)
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
@@ -226,7 +241,8 @@ class Gate:
         """Pay for a training with differential privacy. Also raises OutOfBudgetError."""
         assert self._terms is not None
         assert self._budgets is not None
-        charge = self._budgets.charge(self._terms, steps, task.privacy.divergences, context.warn)
+        plan = task.privacy
+        charge = self._budgets.charge(self._terms, steps, plan.divergences, context.warn, plan.reported_epsilon)
         rate, count, noise, epsilon = steps.rate, steps.count, charge.noise_multiplier, charge.spent.epsilon
         context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", count, noise, epsilon)
         self.ledger.write(

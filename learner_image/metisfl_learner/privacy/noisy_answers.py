@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from metisfl.differential_privacy.accountant import as_divergences, divergences
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.integer_noise import SCALE, with_noise
 from metisfl.differential_privacy.shares import metrics_noise, statistics_noise
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.budget_file import read_checked, write_checked
+from metisfl.sites.budget_file import largest, read_checked, write_checked
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sums import SumError, Summands
 from metisfl_learner.privacy.budgets import Answer, Budgets, Steps
@@ -45,6 +46,9 @@ class NoisyAnswers:
 
     def statistics(self, question: PrivateQuestion, exact: Summands) -> Summands:
         """Raises SumError if the federation's budget is spent."""
+        # Imported only here, because learners without a table start faster without pydantic.
+        from metisfl.tables.private_statistics import PrivateDeviations
+
         if not (sensitivity := question.sensitivity(self.terms.table_spec)):
             return exact
         (units, *values), plan = exact.wide, question.plan
@@ -52,11 +56,15 @@ class NoisyAnswers:
         training = Steps(plan.batch_size / max(units, plan.batch_size), steps, plan.rounds, plan.rounds)
         try:
             noise = statistics_noise(self._privacy.epsilon, self._privacy.delta)
+            known = plan.divergences
+            if isinstance(question, PrivateDeviations):
+                # The means came first, also if the record of them is lost.
+                known = largest([as_divergences(known), divergences(1.0, noise, 1)]).tolist()
             wide = self._once(
                 question.content.encode(),
                 Answer(multiplier=noise, training=training),
                 lambda: [units, *with_noise(values, noise * sensitivity * SCALE)],
-                plan.divergences,
+                known,
             )
         except (BudgetSpentError, OutOfBudgetError):
             raise SumError("the privacy budget does not allow these statistics") from None

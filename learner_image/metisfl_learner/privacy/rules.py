@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, MutableSequence
+from collections.abc import Iterable, Mapping, MutableSequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, TypeVar
@@ -17,7 +17,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.pending_warnings import Warn
-from metisfl_learner.tables.options import marks_missing, reserved_for_site
+from metisfl_learner.tables.options import could_filter, could_rename
 from metisfl_learner.terms import Terms
 
 if TYPE_CHECKING:
@@ -34,6 +34,16 @@ class PolicyError(FatalError):
         super().__init__(ExitCode.POLICY, f"{POLICY_REFUSAL}, spec.{name}: {problem}")
 
 
+def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "the federation") -> None:
+    """A parameter of the learner's class, or of a custom analysis. Raises PolicyError."""
+    if policy.parameters is None:
+        return
+    if name not in policy.parameters:
+        raise PolicyError("parameters", f"{setter} may not set the parameter {name!r}")
+    if not {value, _ANY_VALUE} & set(policy.parameters[name]):
+        raise PolicyError("parameters", f"{setter} may not set the parameter {name!r} to {value!r}")
+
+
 @dataclass(frozen=True)
 class Rules:
     """The methods named `check_…` raise PolicyError."""
@@ -48,8 +58,16 @@ class Rules:
     @classmethod
     def of_member(cls, policy: PolicySpec) -> Rules:
         """For a learner behind the site's own aggregator. It enforces what the aggregator cannot see: which columns
-        are read, the size of each step, and the privacy budget."""
-        names = ("dataset", "differential_privacy", "min_batch_size", "table", "analyses", "min_time_step")
+        and rows are read, the size of each step, and the privacy budget."""
+        names: tuple[str, ...] = (
+            "dataset",
+            "differential_privacy",
+            "min_batch_size",
+            "table",
+            "analyses",
+            "min_time_step",
+        )
+        names += ("row_sets", "row_set_exceptions")
         part = {name: getattr(policy, name) for name in names}
         return cls(type(policy)(**part), group=policy)
 
@@ -59,7 +77,8 @@ class Rules:
 
     def check_terms(self, terms: Terms) -> None:
         for name, value in sorted(terms.parameters.items()):
-            self._check_parameter(name, value)
+            if name not in self.own_parameters:
+                check_parameter(self.spec, name, value)
         self._check_table_options(terms.parameters)
         # A group's learners join before their aggregator has passed on the statistics that the federation may have.
         self.check_table(terms.table, collects=not (terms.statistics or terms.evaluator or self.group))
@@ -181,22 +200,22 @@ class Rules:
         """Whether that of private metrics may be sent."""
         return self._lists(NOISY_COUNTS) and examples >= self.spec.min_examples
 
-    def _check_parameter(self, name: str, value: str) -> None:
-        if self.spec.parameters is None or name in self.own_parameters:
-            return
-        if name not in self.spec.parameters:
-            raise PolicyError("parameters", f"the federation may not set the parameter {name!r}")
-        if not {value, _ANY_VALUE} & set(self.spec.parameters[name]):
-            raise PolicyError("parameters", f"the federation may not set the parameter {name!r} to {value!r}")
-
     def _check_table_options(self, parameters: Mapping[str, str]) -> None:
+        table, own = self.spec.table, self.own_parameters
+        if table is not None and table.columns is not None:
+            self._reserve("table.columns", could_filter(parameters, own), parameters)
+        if self.spec.refuses_similar_rows:  # Options such as table.names also change how rows are recognised.
+            self._reserve("rowSets", could_filter(parameters, own), parameters)
+        if table is not None and table.person is not None:
+            self._reserve("table.person", could_rename(parameters, own), parameters)
+
+    def _reserve(self, rule: str, names: Iterable[str], parameters: Mapping[str, str]) -> None:
+        """Refuse the options with these names, unless the policy lists their exact values."""
         # A group's parameters include the site's own. Its aggregator has checked those of the federation.
-        if (table := self.spec.table) is None or (table.columns is None and table.person is None) or self.group:
-            return
-        rule = "table.person" if table.columns is None else "table.columns"
-        for name in reserved_for_site(parameters, self.own_parameters):
+        for name in () if self.group else names:
             if parameters[name] not in (self.spec.parameters or {}).get(name, ()):
-                raise PolicyError(rule, f"only the site may set the parameter {name!r}")
+                advice = f"unless the policy's parameters list the value {parameters[name]!r}"
+                raise PolicyError(rule, f"only the site may set the parameter {name!r}, {advice}")
 
     def _check_masks(self, offered: pb.SecureAggregation | None, *, passes_attestations: bool) -> None:
         if (required := self.spec.secure_aggregation) is None:
@@ -228,11 +247,8 @@ class Rules:
             return
         if json.loads(terms.table).get("person") and not (self.spec.table and self.spec.table.person):
             raise PolicyError("table.person", "with private metrics, the policy must name the column of the persons")
-        # A group's parameters include the site's own. Its aggregator has checked those of the federation.
-        for name, value in () if self.group else terms.parameters.items():
-            allowed = name in self.own_parameters or value in (self.spec.parameters or {}).get(name, ())
-            if marks_missing(name) and not allowed:
-                raise PolicyError("differentialPrivacy.metrics", f"only the site may set the parameter {name!r}")
+        options = could_filter(terms.parameters, self.own_parameters)
+        self._reserve("differentialPrivacy.metrics", options, terms.parameters)
 
     def _check_budget(self, offered: pb.DifferentialPrivacy | None) -> None:
         if (required := self.spec.differential_privacy) is None:

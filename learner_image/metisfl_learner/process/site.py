@@ -39,6 +39,7 @@ def site_gate(settings: Settings) -> Gate:
         Safeguards(identities, settings.state_dir, settings.model_key),
         # The aggregator counts the tasks of its group.
         record=SiteRecord() if settings.group_member else record,
+        row_record=record.record,
         approval=approval,
         share_metrics=settings.share_metrics,
         share_sums=settings.share_sums,

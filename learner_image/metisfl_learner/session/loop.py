@@ -30,7 +30,7 @@ from metisfl_learner.session.published import ModelOutput
 from metisfl_learner.session.sums import SumsSession
 from metisfl_learner.session.task_runner import TaskRunner
 from metisfl_learner.session.task_tracker import Stop
-from metisfl_learner.tables.contribution import Contribution, StatisticsNeeded
+from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.steps import admit
 from metisfl_learner.tasks.warnings import WarningSender
@@ -148,7 +148,7 @@ class Session:
                     try:
                         self._runner = await self._join(group)
                     except StatisticsNeeded as needed:
-                        if reason := await self._await_statistics(needed.contribution, needed.warnings):
+                        if reason := await self._await_statistics(needed):
                             return reason
                         continue
                 lease = await self.lease.current()
@@ -201,11 +201,11 @@ class Session:
             gate=self._gate,
         )
 
-    async def _await_statistics(self, contribution: Contribution, warnings: PendingWarnings) -> str:
+    async def _await_statistics(self, needed: StatisticsNeeded) -> str:
         """Contribute to the statistics or analyses until they are known. Returns the reason if the federation ends."""
-        terms = self._terms
+        terms, contribution, warnings = self._terms, needed.contribution, needed.warnings
         assert terms is not None
-        gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings)
+        gate = self._gate.begin_sums(terms, contribution.rows, self._log, warnings, needed.used_rows)
 
         def warn(reason: str, message: str, *, private: str = "") -> None:
             if warnings.add(reason, message):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from os import PathLike, fspath
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
@@ -130,27 +130,32 @@ class TableAccess:
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"spec.analyses {problem}")
         from metisfl.spec.table import read_table
-        from metisfl_learner.tables.analysed_rows import AnalysedRows, digest_file
-        from metisfl_learner.tables.digests import row_digests
+        from metisfl_learner.tables.analysed_rows import AnalysedRows, WholeFile, digest_file
+        from metisfl_learner.tables.digests import row_and_person_digests
         from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.split import Split
 
         spec, key = read_table(self.declaration), (self.declaration, file, options)
-        identify = partial(row_digests, person=spec.person)
+        identify = partial(row_and_person_digests, person=spec.person)
         rows = self.kept[key] = self.kept.get(key) or read_rows(
             file, spec.columns, options, log.info, identify=identify, others=[spec.person]
         )
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
-        own = rows if self.group is None else self.group.part_of(rows)
+        assert rows.digests is not None
+        contents, rows = rows.digests[0], replace(rows, digests=rows.digests[-1])
         # Each analysis names its own outcome.
-        split = Split.of(
-            own, spec.model_copy(update={"target": None, "event": None}), Share.of(None, None), self.split_key
-        )
+        without_outcome = spec.model_copy(update={"target": None, "event": None})
+        split = whole = Split.of(rows, without_outcome, Share.of(None, None), self.split_key)
         if self.group is not None:
+            if (own := self.group.part_of(rows)) is not rows:
+                split = Split.of(own, without_outcome, Share.of(None, None), self.split_key)
             self.group.add(split)
         remembered = digest_file(self.splitting, self.declaration + self.analyses)
-        raise StatisticsNeeded(AnalysedRows(self.analyses, spec, split, masked=self.masked, digest_file=remembered))
+        analysed = AnalysedRows(
+            self.analyses, spec, split, WholeFile(whole, contents), masked=self.masked, digest_file=remembered
+        )
+        raise StatisticsNeeded(analysed, analysed.used_rows)
 
     def _check(self, split: Split, log: ContextLogger, warn: Warn) -> None:
         from metisfl_learner.tables.moved_rows import watch_split

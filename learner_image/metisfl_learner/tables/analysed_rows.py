@@ -3,28 +3,72 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.analyses.building import build_analysis
-from metisfl.analyses.interface import AnalysisError, Rows
+from metisfl.analyses.interface import Analysis, AnalysisError, Rows
 from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl.entrypoints import explain
 from metisfl.host.files import write_text
+from metisfl.sites.row_sets import RowSet, UsedRows
+from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
 from metisfl_learner.tables.splitting import Splitting
 
 
 class AnalysisCodeError(ConfidentialError, ValueError):
     """The code of an analysis has raised an exception, whose text may quote the site's rows."""
+
+
+class WholeFile(NamedTuple):
+    """All of a site's rows. A learner behind an aggregator has only a part, but the sums of all leave the site."""
+
+    split: Split
+    contents: Digests
+    """Of the cells of each row."""
+
+
+class _Selection:
+    """The rows of a split that the analyses of a study get."""
+
+    def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
+        self.kept = np.ones(len(split.names), np.bool_)
+        if table.has_complete_rows:
+            for name in {name for each in entries for name in each.reads(table)}:
+                self.kept &= ~is_missing(split.rows.columns[name])
+        kept = slice(None) if self.kept.all() else self.kept  # A slice copies nothing.
+        self.columns = {name: _read_only_floats(values[kept]) for name, values in split.rows.columns.items()}
+        held_out = np.ones(len(self.kept), np.bool_)
+        held_out[split.counted] = False
+        self.held_out = held_out[kept]
+        self._persons = None if table.person is None else split.names[kept]
+
+    def rows(self, analysis: Analysis) -> Rows:
+        columns = {name: self.columns[name] for name in analysis.columns}
+        return Rows(columns, self.held_out, self._persons, incomplete=len(self.kept) - len(self.held_out))
+
+    def used(self, analysis: Analysis) -> list[RowSet]:
+        """The sets of the split's rows that the analysis may sum over."""
+        rows = self.rows(analysis)
+        found = [analysis.used(rows)]
+        if type(analysis).used is Analysis.used:
+            # Its code does not say which rows it uses, and most code leaves out those with a missing value.
+            found.append(rows.complete(*analysis.columns))
+        sets = np.zeros((len(found), len(self.kept)), np.bool_)
+        sets[:, self.kept] = found
+        return list(sets)
 
 
 class AnalysedRows:
@@ -35,25 +79,33 @@ class AnalysedRows:
     """
 
     def __init__(
-        self, analyses: str, table: TableSpec, split: Split, *, masked: bool, digest_file: Path | None = None
+        self,
+        analyses: str,
+        table: TableSpec,
+        split: Split,
+        file: WholeFile,
+        *,
+        masked: bool,
+        digest_file: Path | None = None,
     ) -> None:
         entries = read_analyses(analyses)
-        self.rows = len(split.names)
         self._analyses = {
             each.name: build_analysis(each, table, masked=masked, component="learner") for each in entries
         }
         self._census, self._masked, self._min_count = CensusOf(entries, table), masked, table.min_count
-        self._columns = {}
-        for name, values in split.rows.columns.items():
-            is_float = values.dtype == np.float64
-            self._columns[name] = values.view() if is_float else np.where(is_missing(values), np.nan, values)
-            self._columns[name].flags.writeable = False
-        self._held_out = np.ones(self.rows, np.bool_)
-        self._held_out[split.counted] = False
-        self._persons = None if table.person is None else split.names
+        self._own = _Selection(split, entries, table)
+        self._whole = self._own if file.split is split else _Selection(file.split, entries, table)
+        self._digests = file.contents, None if table.person is None else file.split.rows.digests
+        self._columns, self.rows = self._own.columns, len(self._own.held_out)
         self._digest_file = digest_file
+        self._used_rows: UsedRows | None = None
         self._current: tuple[str, Rows, Sizes] | None = None
         """The analysis that was asked for last. Only its cache is kept."""
+
+    def used_rows(self) -> UsedRows:
+        """Those of the whole file. The first answer has computed them, in the thread for the code of analyses."""
+        assert self._used_rows is not None
+        return self._used_rows
 
     def count_rows(self) -> int:
         return self.rows
@@ -61,6 +113,9 @@ class AnalysedRows:
     def answer(self, question: str) -> Summands:
         asked = read_asked(question)
         with _confidential():
+            if self._used_rows is None:
+                sets = {name: self._whole.used(each) for name, each in self._analyses.items()}
+                self._used_rows = UsedRows(*self._digests, sets)
             return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
@@ -82,15 +137,14 @@ class AnalysedRows:
         return step.answer(analysis.contribute(rows, step.question), sizes)
 
     def _rows(self, analysis: str) -> Rows:
-        columns = {name: self._columns[name] for name in self._analyses[analysis].columns}
-        return Rows(columns, self._held_out, self._persons)
+        return self._own.rows(self._analyses[analysis])
 
     def _check_unchanged(self) -> None:
         """After a restart with other rows, the steps would not fit together, and two totals would differ by the sums of
         the rows that have changed."""
         if (file := self._digest_file) is None:
             return
-        digest = hashlib.sha256(self._held_out.data)
+        digest = hashlib.sha256(self._own.held_out.data)
         for values in self._columns.values():
             digest.update(np.ascontiguousarray(values).data)
         if not file.exists():
@@ -106,6 +160,12 @@ def digest_file(splitting: Splitting, declaration: str) -> Path | None:
     """For one federation and its table and analyses; None if the learner has no state directory."""
     study = hashlib.sha256(f"{splitting.uids[:1]}{declaration}".encode()).hexdigest()
     return splitting.state_dir and splitting.state_dir / f"analysed-{study[:16]}.sha256"
+
+
+def _read_only_floats(values: NDArray[Any]) -> NDArray[np.float64]:
+    floats = values.view() if values.dtype == np.float64 else np.where(is_missing(values), np.nan, values)
+    floats.flags.writeable = False
+    return floats
 
 
 @contextmanager

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol
 
 from metisfl.wire.sums import Summands
 from metisfl_learner.pending_warnings import PendingWarnings
+
+if TYPE_CHECKING:
+    from metisfl.sites.row_sets import UsedRows
 
 
 class Contribution(Protocol):
@@ -31,8 +35,10 @@ class StatisticsNeeded(BaseException):
     It is not an Exception, so that `except Exception` in a learner's code does not catch it.
     """
 
-    def __init__(self, contribution: Contribution) -> None:
+    def __init__(self, contribution: Contribution, used_rows: Callable[[], UsedRows] | None = None) -> None:
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
+        self.used_rows = used_rows
+        """For a site with analyses. It may be called after the first answer, from any thread."""
         self.warnings = PendingWarnings()
         """Those of the constructor so far. They go with the sums, because the federation may end after these."""

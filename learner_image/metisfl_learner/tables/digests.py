@@ -64,6 +64,13 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
     return digests
 
 
+def row_and_person_digests(
+    sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None
+) -> Digests:
+    """Shape (1, rows): the digests of all cells. With `person`, (2, rows): those of the persons follow."""
+    return np.stack([row_digests(sheet, converted, position, each) for each in dict.fromkeys([None, person])])
+
+
 def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
     """The same as `_of_cells`. Markers of missing values and 1,234 depend on the site's options, and are read again."""
     digests = _of_numbers(numbers, np.float32)

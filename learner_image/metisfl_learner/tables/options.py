@@ -17,6 +17,10 @@ ARROW = "->"
 """Between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
 _COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels")
+_HARMLESS = ("limit", "summaries", "evaluateOn")
+"""Options that cannot drop or change a row or a value because of its content. The first two only decide whether a file
+is refused, and the last chooses between all rows and the held-out ones."""
+
 _MAX_KEY = 45
 """Parameters of a Federation have names of at most 63 characters."""
 
@@ -151,19 +155,23 @@ def column_key(name: str) -> str:
     return "_".join([*re.findall("[a-z0-9]+", plain[: _MAX_KEY - 9]), f"{zlib.crc32(plain.encode()):08x}"])
 
 
-def reserved_for_site(parameters: Iterable[str], own: Collection[str]) -> list[str]:
-    """Those of a federation's `parameters` that could change which cells a column's name stands for. `own`: the site's.
+def could_filter(parameters: Iterable[str], own: Collection[str]) -> list[str]:
+    """Those of a federation's `parameters` that could drop or change rows or values. `own`: the site's, which override
+    them. An option counts unless it is known to be harmless, so a new one counts, too."""
+    return [key for key, option in _options(parameters, own) if option not in _HARMLESS]
+
+
+def could_rename(parameters: Iterable[str], own: Collection[str]) -> list[str]:
+    """Those of them that could change which cells a column's name stands for.
 
     Columns without headings are found by their position, which also depends on the sheet and the separator.
     """
     by_position = f"{PREFIX}names" in own
-    options = ((key, key.removeprefix(PREFIX)) for key in parameters if key.startswith(PREFIX) and key not in own)
-    return [key for key, option in options if by_position or "." in option or option == "names"]
+    return [key for key, option in _options(parameters, own) if by_position or "." in option or option == "names"]
 
 
-def marks_missing(parameter: str) -> bool:
-    """Whether this parameter names markers of missing values, for one column or for all."""
-    return f"{parameter}.".startswith(f"{PREFIX}missing.")
+def _options(parameters: Iterable[str], own: Collection[str]) -> list[tuple[str, str]]:
+    return [(key, key.removeprefix(PREFIX)) for key in parameters if key.startswith(PREFIX) and key not in own]
 
 
 def _check_decimal(decimal: str | None, parameter: str) -> None:

@@ -23,13 +23,15 @@ from metisfl.cli.main import main
 from metisfl.extensions import Analysis, Question
 from metisfl.federation.terms import sharing_a_table
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_learner.adapters.statistics import StatisticsLearner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
@@ -355,3 +357,34 @@ async def test_replicas_that_read_one_table_cause_a_warning(tmp_path):
     async with federation_of(tmp_path, 2, study(learner={"parameters": {"data": "a.csv"}})) as (start, api):
         await asyncio.gather(*map(start, range(2)))
         assert [each["reason"] for each in (await get(api, "federation"))["warnings"]] == ["RowsRepeated"]
+
+
+async def test_complete_rows_are_the_same_for_all_analyses_and_earlier_learners_are_refused(tmp_path):
+    table = frame(0).assign(age=lambda rows: rows.age.mask(rows.index < 15), dose=np.arange(len(frame(0)), dtype=float))
+    spec = study(spread("dose"), spread("age"), {"name": "baseline", "type": "Table", "columns": ["dose"]})
+    spec["table"] = {"columns": COLUMNS, "analysedRows": "Complete"}
+    async with federation_of(tmp_path, 1, spec) as (start, api):
+        with pytest.raises(FatalError, match=r"table\.analysedRows is set.*capability AnalysedRows"):
+            await start(0, table, capabilities=set(pb.Capability.values()) - {pb.CAPABILITY_ANALYSED_ROWS})
+        await start(0, table)
+        results = await get(api, "/analyses")
+    complete = table.dropna(subset=["age", "dose"])
+    assert results["dose"]["values"]["mean"] == pytest.approx(complete.dose.mean())
+    assert results["dose"]["values"]["n"] == results["age"]["values"]["n"] == len(complete)
+    assert (results["baseline"]["rows"], results["baseline"]["rowsLeftOut"]) == (
+        len(complete),
+        len(table) - len(complete),
+    )
+
+
+async def test_a_policy_binds_the_parameters_of_a_custom_analysis(tmp_path):
+    async with federation_of(tmp_path, 1, study(spread("dose", oldest="96"))) as (start, _):
+        for allowed in ({}, {"oldest": ["120"]}):
+            with pytest.raises(PolicyError, match="parameters: analysis dose may not set the parameter 'oldest'"):
+                await start(0, gate=gate_with(analyses=[SPREAD], parameters=allowed))
+        await start(0, gate=gate_with(analyses=[SPREAD], parameters={"oldest": ["96"]}))
+
+
+def gate_with(**fields):
+    # The site's own parameter of the same name does not reach the analysis.
+    return Gate(Rules(PolicySpec.model_validate(fields), {"oldest": "120"}))

@@ -127,3 +127,17 @@ def test_weaker_noise_is_refused_by_the_record_and_by_a_policy(tmp_path, offered
 def test_a_learner_without_a_state_directory_refuses():
     with pytest.raises(FatalError, match="METISFL_STATE_DIR"):
         Gate().accept(private(), LOG)
+
+
+@pytest.mark.parametrize("in_copy", [0, 1, 2])
+def test_a_record_that_is_lost_or_an_old_copy_continues_from_what_was_reported(tmp_path, in_copy):
+    trainings(tmp_path, private(), most=in_copy)
+    known = divergences(0.1, NOISE, 30)
+    charge = Budgets(tmp_path).charge(private(), STEPS, known, Mock(), epsilon_of(known, 1e-5))
+    assert charge.spent.epsilon == pytest.approx(epsilon_of(divergences(0.1, NOISE, 40), 1e-5))
+
+
+def test_a_whole_record_does_not_take_on_what_other_learners_have_spent(tmp_path):
+    first = Budgets(tmp_path).charge(private(), STEPS, (), Mock()).spent.epsilon
+    charge = Budgets(tmp_path).charge(private(), STEPS, divergences(0.1, NOISE, 30), Mock(), first)
+    assert charge.spent.epsilon == pytest.approx(epsilon_of(divergences(0.1, NOISE, 20), 1e-5))

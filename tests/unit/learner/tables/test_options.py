@@ -172,8 +172,20 @@ def test_a_federation_cannot_give_an_allowed_name_to_another_column(parameters, 
     check_policy(parameters, own | dict.fromkeys(parameters, "the site's"))
 
 
-def test_a_federation_may_describe_the_format_under_a_policy():
-    check_policy({"table.decimal": ",", "table.missing": "-999", "table.sheet": "Data"}, {"table.heading.age": "Alter"})
+@pytest.mark.parametrize("option", ["missing", "sheet", "decimal", "separator", "encoding", "of-a-later-release"])
+def test_a_federation_cannot_drop_rows_or_values_under_a_policy(option):
+    given = {f"table.{option}": "97"}
+    for policy in ({}, {"parameters": {f"table.{option}": ["*"]}}):
+        with pytest.raises(
+            PolicyError, match=rf"table\.columns: only the site may set the parameter 'table\.{option}'"
+        ):
+            check_policy(given, {}, **policy)
+    check_policy(given, {}, parameters={f"table.{option}": ["97"]})
+    check_policy(given, {f"table.{option}": "the site's"})
+
+
+def test_a_federation_may_set_harmless_options_under_a_policy():
+    check_policy({"table.limit": "8", "table.summaries": "none", "table.evaluateOn": "all"}, {})
 
 
 def test_the_person_can_have_another_heading(tmp_path):

@@ -1,0 +1,73 @@
+"""Knows which learners may have rows that have cost more than their own records say.
+
+A site that has lost its state directory joins again under its old name, or enrols under a new one. Nothing tells that
+site from a new one, so every learner that could be such a site begins with the largest loss so far.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from metisfl.spec import FederationSpec
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.privacy import Spender
+
+
+class Spenders:
+    """The learners of a federation with unit Example or Person."""
+
+    def __init__(self, committed: CommittedState, background: Background) -> None:
+        self._committed = committed
+        self._background = background
+        self._known: dict[str, Spender] = {}
+        self._groups: set[str] = set()
+        self._unsaved: dict[str, Spender] = {}
+        self.has_begun = False
+        """Whether a learner may have spent anything on a task."""
+
+    async def start(self) -> None:
+        """Raises StateError."""
+        committed = self._committed
+        # Earlier releases stored only who has contributed.
+        self._known = dict.fromkeys(committed.contributions, Spender())
+        self._known |= await committed.in_store(committed.store.spenders.read)
+        self._groups = set(map(_group_of, self._known))
+        self.has_begun = bool(self._known) and committed.latest is not None
+
+    def __getitem__(self, learner: str) -> Spender:
+        return self._known.get(learner, Spender())
+
+    def joined(self, learner: str, spec: FederationSpec) -> bool:
+        """Whether it is new and late."""
+        if learner in self._known:
+            return False
+        # The learners of these groups keep their names, so their rows cannot return under another one.
+        named = {group.name for group in spec.learner_groups if not group.external}
+        is_late = self.has_begun and not self._groups <= named
+        if is_late or any(group.external for group in spec.training_groups):
+            self._set(learner, Spender(is_late=is_late))
+        return is_late
+
+    def reported(self, learner: str, epsilon: float) -> None:
+        if epsilon > self[learner].epsilon:
+            self._set(learner, replace(self[learner], epsilon=epsilon))
+
+    def may_have_spent(self, learner: str) -> bool:
+        """Whether its rows may have been used already."""
+        return self[learner].is_late or self[learner].epsilon > 0 or learner in self._committed.contributions
+
+    def _set(self, learner: str, spender: Spender) -> None:
+        self._known[learner] = self._unsaved[learner] = spender
+        self._groups.add(_group_of(learner))
+        self._background.start(self._committed.in_store(self._save))
+
+    def _save(self) -> None:
+        """In the store's thread. One transaction has all changes so far."""
+        changed = dict(self._unsaved.popitem() for _ in range(len(self._unsaved)))
+        if changed:
+            self._committed.store.spenders.write(changed)
+
+
+def _group_of(learner: str) -> str:
+    return learner.rpartition("-")[0]

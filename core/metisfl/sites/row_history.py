@@ -1,0 +1,139 @@
+"""The part of a data set's record that says which rows each analysis has used, and what the steward was told.
+
+It is the folder `NAME.sets`. `index.json` lists the sets. Each other file is a snapshot or a bitmap of one, and is
+named by its SHA-256, so equal ones are stored once and damage is noticed. No file has a value of a row.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, Literal, TypeAlias
+
+import numpy as np
+
+from metisfl.host.durability import make_directory
+from metisfl.host.files import write_private
+from metisfl.sites.budget_file import RecordError, read_checked, write_checked
+from metisfl.sites.record import Record
+from metisfl.sites.row_sets import RowSet, Snapshot
+
+Outcome: TypeAlias = Literal["answered", "refused", "allowed"]
+
+_INDEX = "index.json"
+
+
+@dataclass(frozen=True)
+class RecordedSet:
+    study: str
+    """The name of the federation."""
+
+    run: str
+    """A digest of the federation's UID, its analyses and their rows."""
+
+    analysis: str
+    definition: str
+    """A digest of the analysis's entry, without its name."""
+
+    variant: int
+    """Its place among the sets of its analysis."""
+
+    snapshot: str
+    bitmap: str
+
+
+@dataclass(frozen=True)
+class Notice:
+    """Tells the steward that an analysis has nearly the rows of another one."""
+
+    time: str
+    study: str
+    outcome: Outcome
+    message: str
+
+
+@dataclass
+class RowHistory:
+    """Methods block, and raise RecordError. Without a `folder`, the history is only in memory."""
+
+    folder: Path | None = None
+    key: str = field(default_factory=lambda: secrets.token_hex(32), repr=False)
+    earlier_sums: int = 0
+    """The number of sums that the record had before it had this part. Their rows are not known."""
+
+    sets: list[RecordedSet] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
+    _in_memory: dict[str, bytes] = field(default_factory=dict, repr=False)
+
+    @classmethod
+    def read(cls, record: Record) -> RowHistory | None:
+        """None if the record has no such part yet."""
+        folder = record.budget.path.with_suffix(".sets")
+
+        def parse(stored: Any) -> RowHistory:
+            sets, notices = [RecordedSet(**each) for each in stored["sets"]], [Notice(**n) for n in stored["notices"]]
+            return cls(folder, stored["key"], stored["earlierSums"], sets, notices)
+
+        # The index is written first, and never removed.
+        has_sets = any(folder.glob("[0-9a-f]" * 64))
+        if (found := read_checked(folder / _INDEX, "rowSets", parse)) is None and has_sets:
+            raise RecordError(f"{folder / _INDEX} lists the rows that analyses have used, and is missing; restore it")
+        return found
+
+    @classmethod
+    @contextmanager
+    def locked(cls, record: Record) -> Iterator[RowHistory]:
+        """The history, which no other thread or process changes until the block ends. Call `save` before that."""
+        with record.budget.locked():
+            if (history := cls.read(record)) is None:
+                make_directory(folder := record.budget.path.with_suffix(".sets"))
+                history = cls(folder, earlier_sums=record.counts()["sums"])
+                history.save()
+            yield history
+
+    def save(self) -> None:
+        if self.folder is not None:
+            lists = {"sets": list(map(asdict, self.sets)), "notices": list(map(asdict, self.notices))}
+            write_checked(self.folder / _INDEX, "rowSets", {"key": self.key, "earlierSums": self.earlier_sums, **lists})
+
+    def snapshot(self, name: str) -> Snapshot:
+        return Snapshot.from_bytes(self._load(name))
+
+    def rows(self, bitmap: str, snapshot: Snapshot) -> RowSet:
+        return np.unpackbits(np.frombuffer(self._load(bitmap), np.uint8), count=len(snapshot.ids)).view(np.bool_)
+
+    def store(self, snapshot: Snapshot, rows: RowSet) -> tuple[str, str]:
+        """Returns the names of the snapshot and the bitmap, for a `RecordedSet`. Also raises OSError."""
+        return self._store(snapshot.to_bytes()), self._store(np.packbits(rows).tobytes())
+
+    def _store(self, content: bytes) -> str:
+        name = hashlib.sha256(content).hexdigest()
+        if self.folder is None:
+            self._in_memory[name] = content
+        elif not (self.folder / name).exists():
+            write_private(self.folder / name, content)
+        return name
+
+    def _load(self, name: str) -> bytes:
+        if self.folder is None:
+            return self._in_memory[name]
+        try:
+            content = (self.folder / name).read_bytes()
+            if hashlib.sha256(content).hexdigest() != name:
+                raise ValueError("it does not match its checksum")
+        except (OSError, ValueError) as error:
+            problem = f"{self.folder / name} records the rows of an analysis, and cannot be read: {error}"
+            raise RecordError(f"{problem}; restore it from a backup") from error
+        return content
+
+
+def notice_lines(record: Record, study: str | None = None) -> list[str]:
+    """What the steward was told about one study or all, oldest first. Raises RecordError."""
+    notices = (RowHistory.read(record) or RowHistory()).notices
+    lines = (f"{each.time[:10]} {each.outcome}: {each.message}" for each in notices if study in (None, each.study))
+    # A controller chooses the name of its study, which must not control the terminal.
+    return ["".join(each if each.isprintable() else "?" for each in line) for line in lines]

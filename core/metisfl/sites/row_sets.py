@@ -1,0 +1,149 @@
+"""Sets of a table's rows, and by how many persons two of them differ. Pure.
+
+Sums over two sets that differ by a few persons give these persons' values by subtraction.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple, TypeAlias
+
+import numpy as np
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from numpy.typing import NDArray
+
+Ids: TypeAlias = NDArray[np.uint64]
+RowSet: TypeAlias = NDArray[np.bool_]
+"""For each row of a table, whether it is in the set."""
+
+_SAMPLE_ROWS = 1000
+
+
+@dataclass(frozen=True, eq=False)
+class UsedRows:
+    """The rows of a site's file that each analysis of a study uses. All arrays have one value for each row."""
+
+    digests: Ids
+    """Of the row's cells. They do not depend on the study."""
+
+    persons: Ids | None
+    """Digests of the column `table.person`, if it is set."""
+
+    sets: Mapping[str, Sequence[RowSet]]
+    """By analysis. There are several if the site cannot tell which of them an analysis uses."""
+
+
+@dataclass(frozen=True, eq=False)
+class Snapshot:
+    """The rows of one state of a file, without their values. `ids` are sorted and distinct."""
+
+    ids: Ids
+    persons: Ids | None = None
+
+    @classmethod
+    def of(cls, rows: UsedRows, key: bytes) -> tuple[Snapshot, NDArray[np.intp]]:
+        """Also returns the row of the file for each id. `key`: 32 bytes."""
+        ids = _keyed(rows.digests, key)
+        order = np.argsort(ids, kind="stable")
+        ids = ids[order]
+        copies = np.arange(len(ids)) - np.searchsorted(ids, ids)  # Identical rows get consecutive ids.
+        persons = None if rows.persons is None else _keyed(rows.persons[order], key)
+        return cls(ids + copies.astype(np.uint64), persons), order
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> Snapshot:
+        """Raises ValueError."""
+        ids, *persons = np.frombuffer(content, "<u8", offset=1).reshape(content[0], -1)
+        return cls(ids, *persons)
+
+    def to_bytes(self) -> bytes:
+        arrays = [each.astype("<u8").tobytes() for each in (self.ids, self.persons) if each is not None]
+        return b"".join([bytes([len(arrays)]), *arrays])
+
+    @cached_property
+    def name(self) -> str:
+        return hashlib.sha256(self.to_bytes()).hexdigest()
+
+    @property
+    def owners(self) -> Ids:
+        """Without persons, each row counts as one."""
+        return self.ids if self.persons is None else self.persons
+
+
+class Difference(NamedTuple):
+    """`is_certain`: False if the file has changed so much that `persons` is only a lower bound."""
+
+    persons: int
+    is_certain: bool = True
+
+
+class Comparison:
+    """Compares sets of the rows of two snapshots.
+
+    A row that was edited has another id. So a row that only the earlier snapshot has may be the same as one that only
+    the later has, and a new column or a date of export must not make two sets seem far apart.
+    """
+
+    def __init__(self, earlier: Snapshot, later: Snapshot) -> None:
+        self._earlier, self._later = earlier, later
+        at = np.minimum(np.searchsorted(earlier.ids, later.ids), len(earlier.ids) - 1)
+        self._in_earlier = earlier.ids[at] == later.ids
+        self._in_later = np.zeros(len(earlier.ids), np.bool_)
+        self._in_later[at[self._in_earlier]] = True
+
+    def small_difference(self, earlier: RowSet, later: RowSet, min_count: int) -> Difference | None:
+        """None if the sets are equal, or differ by `min_count` persons or more."""
+        # Both snapshots are sorted, so their common rows are in the same order.
+        differs = earlier[self._in_later] != later[self._in_earlier]
+        gone, new = earlier & ~self._in_later, later & ~self._in_earlier
+        most, least = min_count, min_count
+        # Two studies can have different columns of persons. The one with fewer persons counts.
+        for table, common, own, other, others in (
+            (self._earlier, self._in_later, gone, self._later, new),
+            (self._later, self._in_earlier, new, self._earlier, gone),
+        ):
+            changed = np.zeros(len(common), np.bool_)
+            changed[common] = differs
+            if _count(owners := table.owners[changed], min_count) < min_count:
+                unmatched = table.owners[own], other.owners[others]
+                most = min(most, _count(np.concatenate([owners, *unmatched]), min_count))
+                least = min(least, self._at_least(owners, *unmatched) or min_count)
+        if 0 < most < min_count:
+            return Difference(most)
+        return Difference(least, is_certain=False) if least < min_count else None
+
+    def _at_least(self, changed: Ids, one: Ids, other: Ids) -> int:
+        """The persons that differ if as many unmatched rows as possible are edits of each other. `changed`: the owners
+        of common rows that differ. `one`, `other`: those of the unmatched rows of each set."""
+        if not self._have_same_persons:
+            few, many = sorted((one, other), key=len)
+            # The surplus of rows may belong to the persons who have most.
+            rows = np.sort(np.unique(many, return_counts=True)[1])[::-1]
+            surplus = np.count_nonzero(np.cumsum(rows) - rows < len(many) - len(few))
+            return len(np.unique(changed)) + int(surplus)
+        persons, index = np.unique(np.concatenate([one, other]), return_inverse=True)
+        balance = np.bincount(index, np.repeat([1, -1], [len(one), len(other)]), len(persons))
+        return len(np.union1d(changed, persons[balance != 0]))
+
+    @cached_property
+    def _have_same_persons(self) -> bool:
+        """False also if the persons have got new ids."""
+        earlier, later = self._earlier.persons, self._later.persons
+        return earlier is not None and later is not None and bool(np.isin(later, earlier).mean() > 0.5)
+
+
+def _count(owners: Ids, enough: int) -> int:
+    """The number of different ones, which need not be exact from `enough` on."""
+    found = len(np.unique(owners[: max(enough, _SAMPLE_ROWS)]))
+    return found if found >= enough else len(np.unique(owners))
+
+
+def _keyed(digests: Ids, key: bytes) -> Ids:
+    """AES as a pseudorandom function, so that ids mean nothing outside of one record."""
+    blocks = np.zeros((len(digests), 2), "<u8")
+    blocks[:, 0] = digests
+    encrypted = Cipher(algorithms.AES(key), modes.ECB()).encryptor().update(blocks.tobytes())
+    return np.frombuffer(encrypted, "<u8")[::2].astype(np.uint64)

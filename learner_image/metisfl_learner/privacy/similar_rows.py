@@ -1,0 +1,215 @@
+"""Compares the rows of each analysis with those of all earlier ones on the data set (docs/privacy/row-sets.md)."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import groupby
+from typing import NamedTuple
+
+import numpy as np
+
+from metisfl.logs import ContextLogger
+from metisfl.sites.budget_file import RecordError
+from metisfl.sites.policy import PolicySpec
+from metisfl.sites.record import Record
+from metisfl.sites.row_history import Notice, Outcome, RecordedSet, RowHistory
+from metisfl.sites.row_sets import Comparison, Difference, RowSet, Snapshot, UsedRows
+from metisfl.spec.studies import read_analyses
+from metisfl.text import plural
+from metisfl_learner.exits import ExitCode, FatalError
+from metisfl_learner.privacy.ledger import Ledger
+from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.terms import Terms
+
+_USUAL_MIN_COUNT = 11
+"""For a policy without `table.minCount`. Otherwise, a study could switch the rule off with its own."""
+
+
+class _Similar(NamedTuple):
+    own: RecordedSet
+    other: RecordedSet
+    difference: Difference
+
+    def __str__(self) -> str:
+        persons = plural(self.difference.persons, "person")
+        how = f"differ by {persons}" if self.difference.is_certain else f"may differ by only {persons}"
+        why = "" if self.difference.is_certain else ", as rows of the file have changed"
+        return (
+            f"the rows of analysis {self.own.analysis} of study {self.own.study} {how} from those of analysis "
+            f"{self.other.analysis} of study {self.other.study}{why}; together, the results can show their values"
+        )
+
+
+class _Study:
+    """The sets of one study, in the ids of one history."""
+
+    def __init__(self, terms: Terms, used: UsedRows, key: str) -> None:
+        self.key = key
+        self.snapshot, order = Snapshot.of(used, bytes.fromhex(key))
+        self.rows: dict[RecordedSet, RowSet] = {}
+        content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
+        sets = {name: [rows[order] for rows in some] for name, some in used.sets.items()}
+        for rows in (rows for some in sets.values() for rows in some):
+            content.update(np.packbits(rows).data)
+        self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
+        """Names the study for `rowSetExceptions`. It changes with the analyses and with the site's rows. It does not
+        cover the UID, because a coordinator may have to create the federation again after a refusal."""
+
+        run = _digest(terms.federation_uid + self.exception)
+        for entry in read_analyses(terms.analyses):
+            definition = _digest(entry.model_dump_json(exclude={"name"}))
+            # A site without rows for an analysis adds zeros.
+            for variant, rows in ((at, rows) for at, rows in enumerate(sets[entry.name]) if rows.any()):
+                self.rows[RecordedSet(terms.federation, run, entry.name, definition, variant, "", "")] = rows
+
+    def unrecorded(self, history: RowHistory, analysis: str | None) -> list[RecordedSet]:
+        """The sets of one analysis or all. One that is recorded was judged before a restart, or by another learner of
+        the group."""
+        recorded = {replace(each, snapshot="", bitmap="") for each in history.sets}
+        return [each for each in self.rows if analysis in (None, each.analysis) and each not in recorded]
+
+    def similar(self, sets: Sequence[RecordedSet], history: RowHistory, min_count: int) -> list[_Similar]:
+        """For each analysis of these sets: the first similar set among them or in the history, if there is one."""
+        found: dict[str, _Similar] = {}
+        for comparison, other, rows, later in self._others(sets, history) if sets else ():
+            for own in later:
+                is_alternative = own.definition == other.definition and own.variant != other.variant
+                if own.analysis in found or is_alternative:
+                    continue
+                if difference := comparison.small_difference(rows, self.rows[own], min_count):
+                    found[own.analysis] = _Similar(own, other, difference)
+        return list(found.values())
+
+    def _others(
+        self, sets: Sequence[RecordedSet], history: RowHistory
+    ) -> Iterator[tuple[Comparison, RecordedSet, RowSet, Sequence[RecordedSet]]]:
+        """Each set to compare with, its rows, and those of `sets` that come after it."""
+        comparison = Comparison(self.snapshot, self.snapshot)
+        for index, other in enumerate(sets):
+            yield comparison, other, self.rows[other], sets[index + 1 :]
+        distinct = {(each.snapshot, each.bitmap, each.definition, each.variant): each for each in history.sets}
+        for name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
+            snapshot = history.snapshot(name)
+            comparison = Comparison(snapshot, self.snapshot)
+            for other in others:
+                yield comparison, other, history.rows(other.bitmap, snapshot), sets
+
+
+class SimilarRows:
+    """Tells the steward of similar rows, or refuses them. Methods block, and raise PolicyError and FatalError.
+
+    Without a `record`, only the analyses of this study are compared.
+    """
+
+    def __init__(
+        self, terms: Terms, policy: PolicySpec | None, record: Record | None, ledger: Ledger, log: ContextLogger
+    ) -> None:
+        self._terms, self._record, self._ledger, self._log = terms, record, ledger, log
+        self._refuses = policy is not None and policy.refuses_similar_rows
+        self._exceptions = (policy and policy.row_set_exceptions) or ()
+        least = 1 if policy is None else (policy.table and policy.table.min_count) or _USUAL_MIN_COUNT
+        self._min_count = max(terms.table_spec.min_count, least)
+        self._in_memory = RowHistory()
+        self._study: _Study | None = None
+        self._judged: set[str | None] = set()
+        self._known_notices: int | None = None
+
+    def begin(self) -> None:
+        """Before a question is counted, so that the sums of a record without row sets are those of earlier releases."""
+        if self._known_notices is None:
+            self._with_history(self._begin)
+
+    def admit(self, used: UsedRows, analysis: str | None) -> None:
+        """Before an answer is sent: judge the rows of its analysis, and store them.
+
+        For the census, `analysis` is None. All analyses are then judged, so that a refusal comes before any result.
+        None is stored, because rows that are never summed must not stand in the way of a corrected study.
+        """
+        if analysis not in self._judged and (analysis is not None or self._refuses):
+            self._with_history(lambda history: self._admit(history, used, analysis))
+            self._judged.add(analysis)
+
+    def repeat_notices(self, analysis: str | None) -> None:
+        """For an aggregator, which has no rows. Its learners have judged theirs, but the steward reads its log and its
+        ledger."""
+        if analysis not in self._judged:
+            self._with_history(self._repeat_notices)
+            self._judged.add(analysis)
+
+    def _begin(self, history: RowHistory) -> None:
+        self._known_notices = len(history.notices)
+        if history.earlier_sums and self._refuses:
+            self._log.warning(
+                "the data set's record has %s from before it recorded rows; rowSets cannot compare with those",
+                plural(history.earlier_sums, "sum"),
+            )
+
+    def _admit(self, history: RowHistory, used: UsedRows, analysis: str | None) -> None:
+        if self._study is None or self._study.key != history.key:
+            self._study = _Study(self._terms, used, history.key)
+        study = self._study
+        sets = study.unrecorded(history, analysis)
+        similar = study.similar(sets, history, self._min_count)
+        if similar and self._refuses and study.exception not in self._exceptions:
+            self._tell(history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions")
+            history.save()
+            raise self._refusal(similar[0].own.analysis, study.exception)
+        if analysis is not None and sets:
+            why = f". The policy's rowSetExceptions allow {study.exception}" if self._refuses else ""
+            self._tell(history, similar, "allowed" if self._refuses else "answered", why)
+            for each in sets:
+                snapshot, bitmap = history.store(study.snapshot, study.rows[each])
+                history.sets.append(replace(each, snapshot=snapshot, bitmap=bitmap))
+            history.save()
+
+    def _repeat_notices(self, history: RowHistory) -> None:
+        new, self._known_notices = history.notices[self._known_notices :], len(history.notices)
+        for notice in new:
+            if notice.study == self._terms.federation:
+                self._note(notice)
+
+    def _tell(self, history: RowHistory, similar: Sequence[_Similar], outcome: Outcome, advice: str) -> None:
+        now = datetime.now(UTC).isoformat(timespec="seconds")
+        for each in similar:
+            notice = Notice(now, self._terms.federation, outcome, f"{each}{advice}")
+            self._note(notice)
+            if outcome != "refused" or notice.message not in (known.message for known in history.notices):
+                history.notices.append(notice)
+
+    def _note(self, notice: Notice) -> None:
+        self._ledger.write("similarRows", outcome=notice.outcome, message=notice.message)
+        self._log.warning("%s: %s", notice.outcome, notice.message)
+
+    def _refusal(self, analysis: str, exception: str) -> PolicyError:
+        """The controller reads it, so it names neither the difference nor the other study."""
+        complete = "set table.analysedRows to Complete, so that all analyses use the same rows, or "
+        return PolicyError(
+            "rowSets",
+            f"the rows of analysis {analysis} differ from those of another analysis by fewer than {self._min_count} "
+            f"persons; {'' if self._terms.table_spec.has_complete_rows else complete}ask the site's steward to add "
+            f"{exception} to the policy's rowSetExceptions",
+        )
+
+    def _with_history(self, action: Callable[[RowHistory], None]) -> None:
+        if self._record is not None:
+            try:
+                with RowHistory.locked(self._record) as history:
+                    return action(history)
+            except RecordError as error:
+                if self._refuses:
+                    raise FatalError(ExitCode.SETTINGS, str(error)) from error
+                self._log.warning("%s. The rows of this study are not recorded, nor compared with earlier ones", error)
+                self._record = None
+        return action(self._in_memory)
+
+
+def _snapshot_of(recorded: RecordedSet) -> str:
+    return recorded.snapshot
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
