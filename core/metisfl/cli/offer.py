@@ -12,7 +12,11 @@ import click
 from metisfl.cli.options import cluster_options, connected_cluster
 
 if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    from metisfl.offers.keys import SiteCard
     from metisfl.offers.making import Code, Source
+    from metisfl.offers.offer import Offer
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 _FOLDER = click.Path(path_type=Path, file_okay=False, exists=True)
@@ -60,6 +64,8 @@ def _new_key(context: click.Context, _: click.Parameter, file: Path | None) -> N
 @click.option(
     "--days", type=click.IntRange(1, 365), default=30, show_default=True, help="Time for sites to approve the study."
 )
+@click.option("--dry-run", is_flag=True, help="Only list the files that would be sent, and to which sites.")
+@click.option("--withdraw", is_flag=True, help="Take the offer back. Sites stop the study, and cannot approve it.")
 @click.option("--endpoint", metavar="HOST:PORT", help="For a cluster: as in `metisfl bundle`.")
 @cluster_options
 @click.option(
@@ -79,6 +85,8 @@ def offer(
     code: Path | None,
     include: tuple[str, ...],
     days: int,
+    dry_run: bool,
+    withdraw: bool,
     endpoint: str | None,
     namespace: str | None,
     kube_context: str | None,
@@ -86,12 +94,14 @@ def offer(
     """Sign the code and the terms of a study, and encrypt them for each of its sites.
 
     RUN_OR_NAME is the output folder of a run that has started, or else the name of a Federation in a cluster. Each
-    external group gets an offer if a site has its name. To renew or change an offer, run the command again.
+    external group gets an offer if a site has its name. To renew or change an offer, run the command again. With
+    --withdraw, a name or an id is looked up in the inbox, so the federation need not exist any more.
 
     \b
     Examples:
       metisfl offer --new-key consortium
       metisfl offer study-2 --sites sites/ --sign consortium --to s3://files/consortium
+      metisfl offer study-2 --sites sites/ --sign consortium --to s3://files/consortium --withdraw
     """
     from metisfl.cli.extras import require
 
@@ -99,7 +109,6 @@ def offer(
     from datetime import UTC, datetime, timedelta
 
     from metisfl.offers import OfferError
-    from metisfl.offers.inbox import Inbox
     from metisfl.offers.keys import read_signing_key
     from metisfl.offers.making import Code, make_offers, read_cards
     from metisfl.offers.offer import MAX_BYTES, TOO_LARGE, seal
@@ -109,6 +118,9 @@ def offer(
 
     with one_line_errors():
         key, cards, now = read_signing_key(sign), read_cards(sites), datetime.now(UTC)
+        if withdraw:
+            _withdraw(study, cards, key, to, dry_run=dry_run)
+            return
         try:
             source = _source(study, endpoint, namespace, kube_context)
             offered = Code.of(source, code, include)
@@ -122,15 +134,47 @@ def offer(
         if max(map(len, sealed)) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
         _list(source, offered)
-        if "://" not in to:
+        if "://" not in to and not dry_run:
             Path(to).mkdir(parents=True, exist_ok=True)
         for each, content in zip(offers, sealed, strict=True):
-            Inbox(to, each.site).put(each.terms.study, content)
-            click.echo(f"{each.site}: offered {each.terms.study} as {each.short_digest}, until {each.expires:%Y-%m-%d}")
+            _send(each, content, to, dry_run=dry_run)
             if each.terms.dataset not in cards[each.site].spec.datasets:
                 click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
     for group in sorted(source.bundles.keys() - cards.keys()):
         click.echo(f"warning: {group} gets no offer, because {sites} has no file of such a site", err=True)
+
+
+def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
+    from metisfl.offers.inbox import Inbox
+
+    what, inbox = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}", Inbox(to, offer.site)
+    if dry_run:
+        click.echo(f"{offer.site}: would offer {what}")
+        return
+    inbox.put(offer.study_id, sealed)
+    click.echo(f"{offer.site}: offered {what}")
+    if others := [each for each in inbox.ids(offer.terms.study) if each != offer.study_id]:
+        click.echo(
+            f"warning: {offer.site} was offered another run with this name ({others[-1]}), and calls this one "
+            f"{offer.study_id}; a site of release 0.3.0 replaces that run with this one",
+            err=True,
+        )
+
+
+def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to: str, *, dry_run: bool) -> None:
+    from datetime import UTC, datetime
+
+    from metisfl.offers.inbox import Inbox
+    from metisfl.offers.making import offered_to
+    from metisfl.offers.offer import Withdrawal, seal
+
+    study_id, sites = offered_to(study, to, list(cards))
+    for site in sites:
+        if not dry_run:
+            withdrawal = Withdrawal(withdrawn=study_id, site=site, issued=datetime.now(UTC))
+            Inbox(to, site).put(study_id, seal(withdrawal, key, cards[site].key), withdraws=True)
+        click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
+    click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
 
 
 def _source(study: str, endpoint: str | None, namespace: str | None, kube_context: str | None) -> Source:
@@ -153,10 +197,17 @@ def _source(study: str, endpoint: str | None, namespace: str | None, kube_contex
 def _list(source: Source, code: Code) -> None:
     from metisfl.offers.code import files_of
     from metisfl.offers.summary import escaped
+    from metisfl.submission.files import Reason
+    from metisfl.submission.records import looks_like_records
 
-    click.echo(f"code: {', '.join(files_of(code.archive)) or 'no files'}")
+    files = files_of(code.archive)
+    click.echo(f"code: {', '.join(files) or 'no files'}")
     if code.left_out:
         click.echo(escaped(f"not offered, unless named with --include: {', '.join(code.left_out)}"))
+    if records := [name for name, reason in code.left_out.items() if reason == Reason.RECORDS]:
+        click.echo(escaped(f"left out, because they look like records of a table: {', '.join(records)}"))
+    if records := [name for name, content in files.items() if looks_like_records(name, content)]:
+        click.echo(f"warning: every site can read these files, which look like records: {', '.join(records)}", err=True)
     spec = source.federation.spec
     for entrypoint in spec.custom_analyses if spec.analyses else [spec.learner.entrypoint]:
         if not code.has_entrypoint(entrypoint):

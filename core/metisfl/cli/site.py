@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
@@ -17,11 +16,6 @@ if TYPE_CHECKING:
     from metisfl.offers.folder import SiteFolder
     from metisfl.offers.settings import Site
     from metisfl.offers.studies import Study
-
-_RIGHTS = (
-    "Approved code has the rights of the learner's process. It can read what that can read, open connections, and",
-    "bypass the policy and the ledger. The list above holds only for code that does none of this.",
-)
 
 
 @click.group(short_help="Take part in many studies as a site.")
@@ -62,6 +56,12 @@ def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
             command(SiteFolder(root.absolute()), **options)
 
     return with_folder
+
+
+_html_option = click.option(
+    "--html", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Write a printable page instead."
+)
+_by_option = click.option("--by", metavar="NAME", default="", help="Who has decided. It is recorded with your account.")
 
 
 @site.command(short_help="Create a site's key and settings.")
@@ -164,107 +164,178 @@ def list_studies(folder: SiteFolder) -> None:
     """Fetch new offers, and list all studies."""
     from metisfl.display.columns import in_columns
     from metisfl.host.urls import redacted
-    from metisfl.offers import OfferError
+    from metisfl.offers.studies import labels
 
     inbox = _fetched(folder).spec.inbox
-    rows = [("STUDY", "STATE", "DATA SET", "")]
-    for name in folder.names():
-        try:
-            study = folder.study(name)
-        except OfferError as error:
-            _print([str(error)], err=True)
-            continue
-        message = study.result.message if study.result else ""
-        rows.append((name, study.state(datetime.now(UTC)), study.offer.terms.dataset, message))
-    _print(in_columns(rows) if rows[1:] else [f"no study has been offered in {redacted(inbox)}"])
+    (studies, problems), now, served = folder.studies(), datetime.now(UTC), folder.is_served()
+    _print(problems, err=True)
+    rows, named = [("STUDY", "STATE", "DATA SET", "")], labels(studies)
+    for each in studies:
+        state, remark = each.state(now, served=served), each.remark(now, served=served)
+        rows.append((named[each.key], state, each.offer.terms.dataset, remark))
+    nothing = f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"
+    _print(in_columns(rows) if studies else [nothing])
     _warn_unless_served(folder)
 
 
 @site.command(short_help="Show what a study asks for, and its code.")
 @click.argument("study")
 @click.option("--code", "whole", is_flag=True, help="Show all of the code, and not only what has changed.")
+@_html_option
 @_in_folder
-def show(folder: SiteFolder, study: str, whole: bool) -> None:
-    """Show the code of STUDY, what would leave the site, conflicts with the policy, and missing packages.
+def show(folder: SiteFolder, study: str, whole: bool, html: Path | None) -> None:
+    """Show the code of STUDY, what would leave the site, conflicts with the policy, and missing data and packages.
 
-    Code is compared with code that you have approved before. Nothing of it is imported.
+    STUDY is a name, or the id that `list` shows if several studies have that name. Code is compared with code that you
+    have approved before. Nothing of it is imported.
     """
-    settings = _fetched(folder)
-    _print(_description(folder, settings, folder.study(study), whole))
+    from metisfl.offers.pages import study_page
+    from metisfl.offers.reading import Reading
 
-
-def _description(folder: SiteFolder, settings: Site, study: Study, whole: bool) -> Iterator[str]:
-    from metisfl.offers import review, summary
-    from metisfl.offers.settings import Dataset
-    from metisfl.offers.studies import State
-
-    offer, state = study.offer, study.state(datetime.now(UTC))
-    dataset = settings.spec.datasets.get(offer.terms.dataset, Dataset())
-    earlier = review.closest(offer, folder.approved())
-    # The code comes first, so that the summary remains on the screen.
-    yield from summary.code(offer, earlier, whole=whole)
-    yield ""
-    yield f"Study {study.name}: {state}; offered on {offer.issued:%Y-%m-%d}, until {offer.expires:%Y-%m-%d}"
-    if study.result and study.result.message:
-        yield f"  {study.result.message}"
-    yield from (f"  {line}" for line in review.similar_rows(folder, settings, offer))
-    yield from summary.asked(offer, folder.parameters(dataset))
-    if earlier is not None and (changed := summary.changed_terms(offer.terms, earlier.terms)):
-        yield f"Terms that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"
-    yield "What leaves this site:"
-    yield from summary.leaving(offer.terms, dataset)
-    conflicts = review.conflicts(settings, offer, started=study.has_started)
-    for title, lines in (
-        ("Conflicts with the policy", conflicts),
-        ("Missing packages", review.missing_packages(offer)),
-    ):
-        yield f"{title}:{'' if lines else ' none'}"
-        yield from (f"  {line}" for line in lines)
-    yield ""
-    yield from _RIGHTS
-    if state in (State.WAITING, State.DECLINED, State.LEFT):
-        how = "It cannot be approved while it conflicts with the policy. Afterwards" if conflicts else "To approve"
-        where = "" if folder.root == Path.cwd() else f" --dir {shlex.quote(str(folder.root))}"
-        yield f"{how}: metisfl site approve {study.name} {offer.short_digest}{where}"
+    reading = Reading.of(folder, _fetched(folder), folder.find(study))
+    if html is None:
+        _print(reading.lines(folder, whole=whole))
     else:
-        yield f"Digest: {offer.short_digest}; files: {folder.workplace(study.name)}"
+        _write(html, study_page(reading, datetime.now(UTC)))
 
 
 @site.command(short_help="Let a study run.")
 @click.argument("study")
 @click.argument("digest")
+@_by_option
 @_in_folder
-def approve(folder: SiteFolder, study: str, digest: str) -> None:
+def approve(folder: SiteFolder, study: str, digest: str, by: str) -> None:
     """Let the code of STUDY run on its terms. DIGEST is what `metisfl site show` has printed.
 
     A study that conflicts with the policy cannot be approved.
     """
     from metisfl.offers import OfferError, review
 
-    found = folder.study(study)
-    if conflicts := review.conflicts(folder.settings(), found.offer, started=found.has_started):
+    settings, found = folder.settings(), folder.find(study, digest)
+    if conflicts := review.conflicts(settings, found.offer, started=found.has_started):
         raise OfferError(f"{study} conflicts with the site's policy: {'; '.join(conflicts)}")
-    _decide(folder, study, "approve", digest)
+    lacking = review.lacking_data(folder, settings, found.offer)
+    _decide(folder, found, "approve", by, digest)
+    _print((f"warning: the study may fail: {each.detail}" for each in lacking), err=True)
+    _warn_unless_served(folder)
 
 
 def _add_command(name: str, text: str) -> None:
     @site.command(name=name, help=text, short_help=text.partition(". ")[0] + ".")
     @click.argument("study")
+    @_by_option
     @_in_folder
-    def command(folder: SiteFolder, study: str) -> None:
-        folder.settings()
-        _decide(folder, study, name)
+    def command(folder: SiteFolder, study: str, by: str) -> None:
+        # An invalid site.yaml must not keep a study from being stopped.
+        if name == "resume" or not folder.names():
+            folder.settings()
+        found = folder.find(study)
+        _decide(folder, found, name, by)
+        if name in ("leave", "revoke"):
+            _follow_code(folder, found, by, revokes=name == "revoke")
+        _warn_unless_served(folder)
 
 
 _add_command("decline", "Take no part in a study. The coordinator is told, and no code runs.")
 _add_command("pause", "Stop a study's learner for now. The other sites may have to wait for it.")
 _add_command("resume", "Continue a study. It may have been paused, or have failed.")
 _add_command("leave", "Stop taking part in a study. What the site has sent remains in the model.")
+_add_command(
+    "revoke",
+    "Take an approval back. The study stops, and so do those that were approved automatically for its code. The code "
+    "is no longer known, also if the study has ended.",
+)
 
 
-def _decide(folder: SiteFolder, name: str, command: str, digest: str = "") -> None:
-    click.echo(f"{name}: {folder.decide(name, command, digest).state(datetime.now(UTC))}")
-    _warn_unless_served(folder)
+def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str = "") -> None:
+    import os
+    import pwd
+    from contextlib import suppress
+
+    from metisfl.offers import OfferError
+    from metisfl.offers.studies import Decider, labels
+
+    account = str(os.getuid())
+    with suppress(KeyError):  # A container's user may have no name.
+        account = pwd.getpwuid(os.getuid()).pw_name
+    if (person := os.environ.get("SUDO_USER", account)) != account:
+        account = f"{person}, as {account}"
+    decided = folder.decide(study.key, command, digest, Decider(account=account, name=by))
+    click.echo(f"{labels(folder.studies()[0])[study.key]}: {decided.state(datetime.now(UTC))}")
+    try:
+        folder.record(study.key)
+    except (OfferError, OSError) as error:
+        _print(
+            [f"warning: this holds, but no learner of the study starts until it is in the journal: {error}"], err=True
+        )
+
+
+def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) -> None:
+    """Other studies may still run the code that the steward has decided against."""
+    from metisfl.offers.studies import CLOSED
+
+    approved = (offer for offer in folder.approved() if offer.study_id == study.id)
+    codes = {offer.code_digest for offer in (study.offer, *approved)}
+    for other in folder.studies()[0]:
+        if other.in_force and other.state(datetime.now(UTC)) not in CLOSED and other.offer.code_digest in codes:
+            if revokes and other.in_force.by and other.in_force.by.automatic:
+                _decide(folder, other, "revoke", by)
+            else:
+                click.echo(f"warning: {other.id} has the same code, and remains approved until you revoke it", err=True)
+
+
+@site.command(short_help="Account for all studies.")
+@_html_option
+@_in_folder
+def report(folder: SiteFolder, html: Path | None) -> None:
+    """Show who has decided what, what has left the site, and what remains of each limit."""
+    from metisfl.offers.accounts import Account
+    from metisfl.offers.pages import report_page
+
+    account = Account.of(folder, folder.settings())
+    if html is None:
+        _print(account.lines())
+    else:
+        _write(html, report_page(account))
+        _print((f"warning: {problem}" for problem in account.problems), err=True)
+
+
+@site.command(short_help="Remove the files of studies that are over.")
+@click.argument("studies", metavar="[STUDY]...", nargs=-1)
+@click.option("--models", is_flag=True, help="Also remove the published models.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be removed.")
+@_in_folder
+def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: bool) -> None:
+    """Remove the working files of all studies that are over, or of those named. They cannot be continued afterwards.
+
+    The offers, the journal, the ledgers and what was spent of each limit remain.
+    """
+    from metisfl.offers import OfferError, cleaning
+    from metisfl.text import listed
+
+    folder.settings()
+    now, served, lines = datetime.now(UTC), folder.is_served(), 0
+    chosen = [folder.find(each) for each in studies] or folder.studies()[0]
+    for study in chosen if studies else ():
+        if not cleaning.is_over(study, now, served=served):
+            why = "; ".join(filter(None, [study.state(now, served=served), study.remark(now, served=served)]))
+            raise OfferError(f"{study.id} has not run, or is not over ({why})")
+    for study in chosen:
+        if cleaning.is_over(study, now, served=served) and (paths := cleaning.removable(folder, study, model=models)):
+            if not dry_run:
+                cleaning.remove(folder, study, paths)
+            place, lines = folder.workplace(study.key), lines + 1
+            names = listed(str(path.relative_to(place)) for path in paths)
+            _print([f"{place}: {'would remove' if dry_run else 'removed'} {names}"])
+    if not lines:
+        click.echo("there is nothing to remove")
+
+
+def _write(file: Path, text: str) -> None:
+    from metisfl.host.files import write_text
+
+    write_text(file, text)
+    click.echo(f"wrote {file}")
 
 
 def _fetched(folder: SiteFolder) -> Site:
@@ -274,9 +345,8 @@ def _fetched(folder: SiteFolder) -> Site:
 
 
 def _warn_unless_served(folder: SiteFolder) -> None:
-    with folder.serving() as free:
-        if free:
-            click.echo("warning: no study runs until you start `metisfl site serve`", err=True)
+    if not folder.is_served():
+        click.echo("warning: no study runs until you start `metisfl site serve`", err=True)
 
 
 def _print(lines: Iterable[str], *, err: bool = False) -> None:

@@ -1,19 +1,21 @@
 """A site's folder. It is the whole state: `serve` and the steward's commands share nothing else.
 
 site.yaml, site.key, NAME.pub
-offers/STUDY.json       the newest offer
-decisions/STUDY.json    the steward's last command
-progress/STUDY.json     what `serve` has done about it
+offers/KEY.json         a study's newest offer
+decisions/KEY.json      the steward's last command
+progress/KEY.json       what `serve` has done about it
+journal.jsonl           all offers, decisions and ends
+notified                the last of these that spec.notify has had
 approved/DIGEST.json    each offer that was approved
-studies/STUDY/          the only folder that a study's learner needs
+studies/KEY/            the only folder that a study's learner needs
 """
 
 from __future__ import annotations
 
 import fcntl
 import time
-from collections.abc import Iterator, MutableSet
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, MutableSet
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -22,27 +24,19 @@ from typing import TypeVar
 from pydantic import ValidationError
 
 from metisfl.host.files import write_private, write_text
-from metisfl.offers import OfferError, keys, settings
+from metisfl.offers import OfferError, journal, keys, settings
 from metisfl.offers.inbox import Inbox, InboxError, checksum
-from metisfl.offers.offer import SHORT_DIGEST, Offer, unseal
+from metisfl.offers.offer import Offer, unseal
 from metisfl.offers.settings import Dataset, Site
-from metisfl.offers.studies import Decision, Progress, Received, State, Study
+from metisfl.offers.studies import COMMANDS, Decider, Decision, Progress, Received, State, Study, meant
 from metisfl.sites import SITE_KEY
+from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.reading.documents import yaml_text
 
 _Stored = TypeVar("_Stored", bound=SpecModel)
 
-_UNDER_WAY = (State.APPROVED, State.RUNNING)
-_STOPPED = (State.PAUSED, State.FAILED, State.REFUSED)
-_COMMANDS = {
-    # The state that a command asks for, and those in which it can be used.
-    "approve": (State.APPROVED, (State.WAITING, State.DECLINED, State.LEFT, *_UNDER_WAY)),
-    "decline": (State.DECLINED, (State.WAITING, State.EXPIRED, State.DECLINED)),
-    "pause": (State.PAUSED, (*_UNDER_WAY, State.PAUSED)),
-    "resume": (State.APPROVED, (*_STOPPED, *_UNDER_WAY)),
-    "leave": (State.LEFT, (*_UNDER_WAY, *_STOPPED, State.LEFT)),
-}
+_STOPPING = [name for name, command in COMMANDS.items() if command.decides is not State.APPROVED]
 
 
 @dataclass(frozen=True)
@@ -69,8 +63,8 @@ class SiteFolder:
         write_text(file, yaml_text(card.model_dump(by_alias=True)))
         return file, keys.fingerprint(key)
 
-    def workplace(self, study: str) -> Path:
-        return self.root / "studies" / study
+    def workplace(self, key: str) -> Path:
+        return self.root / "studies" / key
 
     def parameters(self, dataset: Dataset) -> dict[str, str]:
         """A learner runs in the folder of its code, so a relative `data` becomes absolute."""
@@ -86,7 +80,7 @@ class SiteFolder:
         location = site.spec.inbox if "://" in site.spec.inbox else str(self.root / site.spec.inbox)
         inbox = Inbox(location, site.metadata.name)
         try:
-            index = inbox.index()
+            index = inbox.index(expected=bool(self.names()))
         except OfferError as error:
             yield f"the inbox cannot be used: {error}"
             return
@@ -95,7 +89,7 @@ class SiteFolder:
                 continue
             sealed = None
             try:
-                if (known := self._read("offers", study, Received)) is None or known.checksum != listed:
+                if not self._has_read(study, listed):
                     sealed = inbox.get(study)
                     self.receive(site, study, sealed, datetime.now(UTC))
             except InboxError as error:
@@ -106,28 +100,61 @@ class SiteFolder:
                     refused.add((study, listed))
                 yield f"the offer of {study} is refused: {error}"
 
+    def _has_read(self, study: str, listed: str) -> bool:
+        name = study.partition(".")[0]
+        found = (self._read("offers", key, Received) for key in self.names() if key.partition(".")[0] == name)
+        return any(received and received.knows(listed) for received in found)
+
     def receive(self, site: Site, study: str, sealed: bytes, now: datetime) -> None:
-        """An offer that is refused changes nothing."""
-        offer = unseal(sealed, keys.coordinator_key(site.spec.coordinator), keys.site_key(self.root / SITE_KEY))
-        offer.check(site.metadata.name, study, now)
+        """`study`: its name or id in the inbox. An offer that is refused changes nothing."""
+        message = unseal(sealed, keys.coordinator_key(site.spec.coordinator), keys.site_key(self.root / SITE_KEY))
+        message.check(site.metadata.name, study, now)
         with self._locked():
-            if (known := self._read("offers", study, Received)) is None:
-                self._write("offers", study, Received(offer=offer, checksum=checksum(sealed), digests=[offer.digest]))
-            elif known.checksum != checksum(sealed):
-                self._write("offers", study, known.followed_by(offer, checksum(sealed)))
+            key = message.study_id.partition(".")[0]
+            if message.study_id in self.names() or (key in self.names() and self.study(key).id != message.study_id):
+                key = message.study_id
+            if key in self.names():
+                if (known := self.study(key)).received.knows(checksum(sealed)):
+                    return
+                received = known.after(message, checksum(sealed))
+                self._record_before(key, stops=not isinstance(message, Offer))
+            elif isinstance(message, Offer):
+                received = Received(offer=message, checksum=checksum(sealed), digests=[message.digest])
+            else:
+                return
+            self._write("offers", key, received)
+            with suppress(OfferError, OSError):  # The service tries again.
+                self._record(key)
 
     def names(self) -> list[str]:
+        """The keys of all studies."""
         return sorted(file.stem for file in self.root.glob("offers/*.json"))
 
-    def study(self, name: str) -> Study:
-        if name not in self.names() or (received := self._read("offers", name, Received)) is None:
-            raise OfferError(f"this site has no offer of a study {name!r}; it has: {', '.join(self.names()) or 'none'}")
-        return Study(received.offer, self._read("decisions", name, Decision), self._read("progress", name, Progress))
+    def study(self, key: str) -> Study:
+        if key not in self.names() or (received := self._read("offers", key, Received)) is None:
+            raise OfferError(f"this site has no offer of a study {key!r}; it has: {', '.join(self.names()) or 'none'}")
+        return Study(key, received, self._decision(key, received), self._read("progress", key, Progress))
 
-    def changed_at(self, name: str) -> tuple[int, ...]:
+    def studies(self) -> tuple[list[Study], list[str]]:
+        """All that can be read, and a line for each that cannot."""
+        found, problems = [], []
+        for key in self.names():
+            try:
+                found.append(self.study(key))
+            except OfferError as error:
+                problems.append(str(error))
+        return found, problems
+
+    def find(self, text: str, digest: str = "") -> Study:
+        """The study that a steward means by a name or an id."""
+        named = [self.study(key) for key in self.names() if key.partition(".")[0] == text.partition(".")[0]]
+        return meant(text, named or self.studies()[0], datetime.now(UTC), digest)
+
+    def changed_at(self, key: str) -> tuple[object, ...]:
         """Differs whenever `study` would return something else."""
-        files = (self.root / kind / f"{name}.json" for kind in ("offers", "decisions", "progress"))
-        return tuple(part for file in files if file.exists() for part in (file.stat().st_ino, file.stat().st_mtime_ns))
+        files = [self.root / kind / f"{key}.json" for kind in ("offers", "decisions", "progress")]
+        files += self._renamed(key).values()
+        return tuple((file.name, file.stat().st_ino, file.stat().st_ctime_ns) for file in files if file.exists())
 
     def approved(self) -> list[Offer]:
         """All offers that were ever approved, oldest first."""
@@ -136,26 +163,106 @@ class SiteFolder:
 
     # ---- decisions
 
-    def decide(self, name: str, command: str, digest: str = "", *, unasked: bool = False) -> Study:
-        """Record a steward's command. `digest`: for approve, at least the beginning of the offer's. `unasked`: nobody
-        has typed the command, so it must not replace a decision about the same offer."""
-        wanted, allowed = _COMMANDS[command]
+    def decide(self, key: str, command: str, digest: str = "", by: Decider | None = None) -> Study:
+        """Carry out a steward's command; see `Study.decided`. One that stops a study also works on a full disk."""
         with self._locked():
-            study, now = self.study(name), datetime.now(UTC)
-            state, offer = study.state(now), study.offer
-            if state not in ((State.WAITING,) if unasked else allowed):
-                possible = ", ".join(each for each, (_, states) in _COMMANDS.items() if state in states) or "none"
-                raise OfferError(f"cannot {command} {name}, whose state is {state}; possible commands: {possible}")
-            if command == "approve":
-                if len(digest) < SHORT_DIGEST or not offer.digest.startswith(digest.lower()):
-                    raise OfferError(f"the offer of {name} has another digest; read it with `metisfl site show {name}`")
-                self._write("approved", offer.digest, offer)
-            if state is not wanted and (state, wanted) != (State.RUNNING, State.APPROVED):
-                self._write("decisions", name, Decision(digest=offer.digest, state=wanted, at=now))
-            return self.study(name)
+            study = self.study(key)
+            if (decision := study.decided(command, digest, by or Decider(), datetime.now(UTC))) is None:
+                return study
+            self._record_before(key, stops=command in _STOPPING)
+            try:
+                self._write_decision(key, decision)
+            except OSError:
+                files = (self.root / "decisions" / f"{key}.json", *self._renamed(key).values())
+                if command not in _STOPPING or (last := next(filter(Path.exists, files), None)) is None:
+                    raise
+                last.replace(self._renamed(key)[command])
+            with suppress(OfferError, OSError):  # The service tries again, and starts no learner before.
+                self._record(key)
+            return self.study(key)
 
-    def report(self, name: str, progress: Progress) -> None:
-        self._write("progress", name, progress)
+    def _renamed(self, key: str) -> dict[str, Path]:
+        """Renaming the last decision to a command needs no space on the disk."""
+        return {command: self.root / "decisions" / f"{key}.{command}" for command in _STOPPING}
+
+    def _decision(self, key: str, received: Received) -> Decision | None:
+        if (decision := self._read("decisions", key, Decision)) is not None:
+            return decision
+        for command, file in self._renamed(key).items():
+            with suppress(FileNotFoundError):
+                at = datetime.fromtimestamp(file.stat().st_ctime, UTC)
+                return Decision(digest=received.offer.digest, state=COMMANDS[command].decides, at=at, command=command)
+        return None
+
+    def _write_decision(self, key: str, decision: Decision) -> None:
+        self._write("decisions", key, decision)
+        for file in self._renamed(key).values():
+            file.unlink(missing_ok=True)
+
+    def report(self, key: str, progress: Progress) -> None:
+        self._write("progress", key, progress)
+
+    def retire(self, study: Study) -> None:
+        """Keep the study from ever running again, before its files are removed."""
+        with self._locked():
+            if self.study(study.key) != study:
+                raise OfferError(f"{study.key} has just changed; try again")
+            self._write("offers", study.key, study.received.model_copy(update={"cleaned": datetime.now(UTC)}))
+            self._record(study.key)
+
+    # ---- the journal
+
+    def entries(self) -> list[journal.Entry]:
+        try:
+            return [journal.Entry.model_validate(entry) for entry in read_ledger(self.root / journal.FILE)]
+        except FileNotFoundError:
+            return []
+        except (LedgerError, ValidationError) as error:
+            why = error if isinstance(error, LedgerError) else f"{self.root / journal.FILE} is from a later release"
+            raise OfferError(f"{why}; restore the journal from a backup, or move it away to start a new one") from error
+
+    def record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
+        """Add to the journal what it lacks of these studies and entries."""
+        with self._locked():
+            self._record(*keys, entries=entries)
+
+    def _record_before(self, key: str, *, stops: bool) -> None:
+        """Before a file of the study is replaced. Nothing may keep a study from being stopped."""
+        with suppress(*((OfferError, OSError) if stops else ())):
+            self._record(key)
+
+    def _record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
+        kept, now = self.entries(), datetime.now(UTC)
+        unrecorded = {file.stem for file in self.root.glob("approved/*.json")}
+        unrecorded -= {entry.offer for entry in kept if entry.kind is journal.Event.APPROVED}
+        # A folder of release 0.3.0 has approvals, and no journal.
+        studies = self.studies()[0] if unrecorded else [self.study(key) for key in keys]
+        due = [entry for study in studies for entry in journal.entries_of(study, now)]
+        if unrecorded:
+            due.sort(key=lambda entry: entry.at or now)
+        unrecorded -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}
+        earlier = (
+            [journal.earlier_approval(each) for each in self.approved() if each.digest in unrecorded]
+            if unrecorded
+            else []
+        )
+        file, known = LedgerFile(self.root / journal.FILE), {entry.key for entry in kept}
+        for entry in (*earlier, *due, *entries):
+            if entry.key not in known:
+                file.append(entry.kind, entry.model_dump(mode="json", exclude_defaults=True, exclude={"kind"}))
+        for study in studies:
+            if (decision := study.in_force) is None:
+                continue
+            if decision.state is State.APPROVED and not (self.root / "approved" / f"{decision.digest}.json").exists():
+                self._write("approved", decision.digest, study.offer)
+            if not (self.root / "decisions" / f"{study.key}.json").exists():
+                self._write_decision(study.key, decision)
+
+    # ---- locks and files
+
+    def is_served(self) -> bool:
+        with self.serving() as free:
+            return not free
 
     @contextmanager
     def serving(self, patience: float = 0) -> Iterator[bool]:

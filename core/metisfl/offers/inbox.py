@@ -1,7 +1,9 @@
 """The inbox: static files through which offers reach sites. Nothing in it is trusted.
 
-SITE/index          one line for each study: its name, and the SHA-256 of its file
-SITE/STUDY.offer
+SITE/studies        one line for each study: its id, and the SHA-256 of its file
+SITE/ID.offer       its offer, or the withdrawal of it
+SITE/index          the same for the newest study of each name; release 0.3.0 reads and writes only these
+SITE/NAME.offer
 """
 
 from __future__ import annotations
@@ -22,13 +24,18 @@ from metisfl.offers.offer import MAX_BYTES, TOO_LARGE
 
 MAX_STUDIES = 1000
 
-_LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?) ([0-9a-f]{64})")
+_LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?(?:\.[0-9a-f]{8})?) ([0-9a-f]{64})")
+_BY_NAME, _BY_ID = "index", "studies"
 _WEB = ("http://", "https://")
 _SILENCE_SECONDS, _DOWNLOAD_SECONDS = 15, 120
 
 
 class InboxError(OfferError):
     """The inbox cannot be reached, which says nothing about the offers in it."""
+
+
+class _ForbiddenError(OSError):
+    """S3 also answers so for an object that does not exist, unless the key may list the bucket."""
 
 
 def checksum(sealed: bytes) -> str:
@@ -43,26 +50,67 @@ class Inbox:
     location: str
     site: str
 
-    def index(self) -> dict[str, str]:
-        """The checksums by study."""
-        lines = (self._read("index") or b"").decode(errors="replace").splitlines()
-        found = [_LINE.fullmatch(line.strip()) for line in lines if line.strip()]
-        if not all(found) or len(found) > MAX_STUDIES:
-            raise InboxError(f"{self._shown}/index is not an index of at most {MAX_STUDIES} offers")
-        return {each[1]: each[2] for each in found if each}
+    def index(self, *, expected: bool = False) -> dict[str, str]:
+        """The checksums by the study's id, or by its name if it is listed without one. `expected`: the site has had
+        offers, so a missing index is a problem."""
+        if (by_name := self._listed(_BY_NAME)) is None:
+            if expected:
+                raise InboxError(f"{self._shown}/{_BY_NAME} is not found; ask the coordinator whether it has moved")
+            return {}
+        by_id = self._listed(_BY_ID, optional=True) or {}
+        return {name: listed for name, listed in by_name.items() if listed not in by_id.values()} | by_id
+
+    def ids(self, name: str) -> list[str]:
+        """Of the studies with this name or id."""
+        return [each for each in self._listed(_BY_ID, optional=True) or {} if name in (each, each.partition(".")[0])]
 
     def get(self, study: str) -> bytes:
         if (sealed := self._read(f"{study}.offer")) is None:
             raise InboxError(f"{self._shown}/{study}.offer is in the index, but does not exist")
         return sealed
 
-    def put(self, study: str, sealed: bytes) -> None:
+    def put(self, study: str, sealed: bytes, *, withdraws: bool = False) -> None:
+        """`study`: an id, or only a name. A withdrawal leaves a newer study of the same name in its place."""
         if self.location.startswith(_WEB):
             raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
-        others = [each for each in self.index().items() if each[0] != study]
-        entries = [*others, (study, checksum(sealed))][-MAX_STUDIES:]
+        name = study.partition(".")[0]
+        by_name, by_id = self._to_extend(_BY_NAME), self._to_extend(_BY_ID)
+        if study != name:
+            self._add(_BY_ID, by_id, study, sealed)
+        if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
+            self._add(_BY_NAME, by_name, name, sealed)
+
+    def _add(self, index: str, listed: dict[str, str], study: str, sealed: bytes) -> None:
+        entries = [*(each for each in listed.items() if each[0] != study), (study, checksum(sealed))][-MAX_STUDIES:]
         self._write(f"{study}.offer", sealed)
-        self._write("index", "".join(f"{name} {sha256}\n" for name, sha256 in entries).encode())
+        self._write(index, "".join(f"{name} {sha256}\n" for name, sha256 in entries).encode())
+
+    def _to_extend(self, index: str) -> dict[str, str]:
+        """An index that may not be read either does not exist, or must not be replaced. Creating it tells which."""
+        try:
+            return self._listed(index) or {}
+        except InboxError as error:
+            if not isinstance(error.__cause__, _ForbiddenError):
+                raise
+        self._write(index, b"", only_new=True)
+        return self._listed(index) or {}
+
+    def _listed(self, index: str, *, optional: bool = False) -> dict[str, str] | None:
+        """None if there is no such file or, if it is `optional`, if it may not be read."""
+        try:
+            content = self._read(index)
+        except InboxError as error:
+            if optional and isinstance(error.__cause__, _ForbiddenError):
+                return None
+            raise
+        if content is None:
+            return None
+        found = [
+            _LINE.fullmatch(line.strip()) for line in content.decode(errors="replace").splitlines() if line.strip()
+        ]
+        if not all(found) or len(found) > MAX_STUDIES:
+            raise InboxError(f"{self._shown}/{index} is not an index of at most {MAX_STUDIES} offers")
+        return {each[1]: each[2] for each in found if each}
 
     @property
     def _shown(self) -> str:
@@ -94,13 +142,17 @@ class Inbox:
 
     def _download(self, name: str) -> bytes | None:
         base = httpx.URL(self.location)
-        url = base.copy_with(path=f"{base.path.rstrip('/')}/{self.site}/{name}")
+        # The raw path, because %2F is not a slash.
+        path, mark, query = base.raw_path.partition(b"?")
+        url = base.copy_with(raw_path=path.rstrip(b"/") + f"/{self.site}/{name}".encode() + mark + query)
         content, deadline = bytearray(), time.monotonic() + _DOWNLOAD_SECONDS
         headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
         # Redirects are not followed: the inbox must not choose what is requested from inside the site's network.
         with httpx.stream("GET", url, headers=headers, timeout=_SILENCE_SECONDS) as response:
             if response.status_code == httpx.codes.NOT_FOUND:
                 return None
+            if response.status_code == httpx.codes.FORBIDDEN:
+                raise _ForbiddenError("the server answers with status 403, as S3 also does before the first offer")
             if response.status_code != httpx.codes.OK:
                 raise OSError(f"the server answers with status {response.status_code}")
             for chunk in response.iter_raw():
@@ -111,10 +163,10 @@ class Inbox:
                     raise OSError(f"the download takes more than {_DOWNLOAD_SECONDS} s")
         return bytes(content)
 
-    def _write(self, name: str, content: bytes) -> None:
+    def _write(self, name: str, content: bytes, *, only_new: bool = False) -> None:
         try:
             if "://" in self.location:
-                _in_store(self.location, f"{self.site}/{name}", content)
+                _in_store(self.location, f"{self.site}/{name}", content, only_new=only_new)
                 return
             Path(self.location, self.site).mkdir(exist_ok=True)
             with replacing(Path(self.location, self.site, name)) as file:
@@ -123,18 +175,22 @@ class Inbox:
             raise InboxError(f"{self._shown}/{name} cannot be written: {error.strerror or error}") from error
 
 
-def _in_store(url: str, name: str, content: bytes | None = None) -> bytes | None:
+def _in_store(url: str, name: str, content: bytes | None = None, *, only_new: bool = False) -> bytes | None:
     """Write an object, or without `content` read it. Credentials come from the environment. Raises OSError."""
     if problem := lacking("output", "obstore"):
         raise OSError(f"an object store {problem}")
-    from obstore.exceptions import BaseError
+    from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
     from obstore.store import from_url
 
     try:
         store = from_url(url, client_options=None if url.startswith("file:") else {"allow_http": True})
         if content is None:
             return bytes(store.get(name).bytes())
-        store.put(name, content)
+        store.put(name, content, mode="create" if only_new else "overwrite")
+    except AlreadyExistsError:
+        return None
+    except PermissionDeniedError as error:
+        raise _ForbiddenError("access is denied; on S3, the key needs s3:GetObject and s3:PutObject") from error
     except FileNotFoundError:
         if content is not None:
             raise

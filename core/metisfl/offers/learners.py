@@ -21,9 +21,9 @@ from metisfl.offers.folder import SiteFolder
 from metisfl.offers.offer import Offer
 from metisfl.offers.review import policy_file
 from metisfl.offers.settings import Site
-from metisfl.offers.studies import State
+from metisfl.offers.studies import State, Study
 from metisfl.sites.bundle import write_bundle
-from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, JoinOutcome, read_outcome
+from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
 from metisfl.sites.record import records_folder
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.variables import LearnerVariable
@@ -47,10 +47,13 @@ class Plan:
     records: Path
     """It must exist before a launcher mounts it."""
 
+    reason: str | None = "Paused"
+    """What the controller hears if the learner is stopped without another reason. None: the site declines."""
+
     @classmethod
-    def to_join(cls, folder: SiteFolder, site: Site, offer: Offer) -> Plan:
+    def to_join(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
         """Raises OfferError."""
-        terms, place = offer.terms, folder.workplace(offer.terms.study)
+        offer, terms, place = study.offer, study.offer.terms, folder.workplace(study.key)
         if (dataset := site.spec.datasets.get(terms.dataset)) is None:
             raise OfferError(f"site.yaml has no data set {terms.dataset}")
         parameters = folder.parameters(dataset)
@@ -77,8 +80,10 @@ class Plan:
         return cls((*launcher, *variables, *_join(place), *options), policy_file(site, offer), records(folder))
 
     @classmethod
-    def to_decline(cls, folder: SiteFolder, offer: Offer) -> Plan:
-        return cls((*_join(folder.workplace(offer.terms.study)), "--decline"), None, records(folder))
+    def to_tell(cls, folder: SiteFolder, study: Study) -> Plan:
+        declines = study.decision is not None and study.decision.state is State.DECLINED
+        command = (*_join(folder.workplace(study.key)), "--decline")
+        return cls(command, None, records(folder), None if declines else "Left")
 
 
 def records(folder: SiteFolder) -> Path:
@@ -98,6 +103,10 @@ class Ending:
     state: State | None
     message: str
     lasting: bool = True
+
+    @property
+    def has_told(self) -> bool:
+        return self.message == TOLD
 
 
 class Learner:
@@ -125,6 +134,8 @@ class Learner:
         self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in (OUTCOME_FILE, LEAVING_FILE):
             (self._state_dir / name).unlink(missing_ok=True)
+        if self.plan.reason:
+            write_text(self._state_dir / LEAVING_FILE, self.plan.reason)
         write_bundle(place / "bundle.yaml", offer.bundle)
         if self.plan.policy is not None:
             self.plan.records.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -135,8 +146,13 @@ class Learner:
     def is_stopping(self) -> bool:
         return self._deadline is not None
 
-    def stop(self, reason: str | None) -> None:
-        """`reason`: Paused or Left, for the controller. Does not wait."""
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the controller has not answered the last attempts, also those of an earlier process."""
+        return os.path.lexists(self._state_dir / UNREACHABLE_FILE)
+
+    def stop(self, reason: str | None = None) -> None:
+        """`reason`: for the controller, in place of the plan's. Does not wait."""
         if self._deadline is None:
             self._deadline = time.monotonic() + _GRACE_SECONDS
             with suppress(OSError):

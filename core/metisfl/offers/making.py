@@ -14,13 +14,17 @@ from metisfl.local.folder.marker import RunIdentity
 from metisfl.local.folder.run_folder import RunFolder, RunFolderError
 from metisfl.offers import OfferError, settings
 from metisfl.offers.code import files_of
+from metisfl.offers.inbox import Inbox
 from metisfl.offers.keys import SiteCard
-from metisfl.offers.offer import Offer
+from metisfl.offers.offer import Offer, study_id
+from metisfl.offers.statement import statement_of
 from metisfl.sites.bundle import Bundle, read_bundle
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import Federation, load_federation, parse_federation
+from metisfl.submission.files import Reason
 from metisfl.submission.objects import MAX_BYTES, archive_of, zipped
 from metisfl.submission.project import Project
+from metisfl.submission.records import looks_like_records
 from metisfl.submission.requirements_file import RequirementsFile
 from metisfl.tls.pem import read_certificates
 
@@ -100,17 +104,28 @@ class Code:
         """`folder`: None for the federation's ConfigMap, or without one for the current folder. Raises OfferError,
         SubmissionError and OSError."""
         left_out: Mapping[str, str] = {}
+        selected: set[str] = set()
         spec = source.federation.spec
         if spec.analyses and not (spec.custom_analyses or folder or include):
             return cls(zipped({}), [], {})
         if folder is not None or include or not (source.submitted or source.embedded):
             project = Project.for_sites(folder or Path(), source.federation, dict(source.embedded), include)
             archive, left_out = archive_of(project), project.selection.left_out
+            selected = project.selection.sent.keys() - source.embedded.keys()
         else:
             archive = source.submitted or zipped({name: text.encode() for name, text in source.embedded.items()})
         if len(archive) > MAX_BYTES:
             raise OfferError(f"the code has more than {MAX_BYTES // 1_000_000} MB after compression")
         files = files_of(archive)
+        # The files of a ConfigMap, which were not selected here.
+        records = [
+            name
+            for name, content in files.items()
+            if name not in selected and _is_unnamed_table(name, content, include)
+        ]
+        if records:
+            files = {name: content for name, content in files.items() if name not in records}
+            archive, left_out = zipped(files), {**left_out, **dict.fromkeys(records, Reason.RECORDS)}
         module = source.federation.spec.learner.entrypoint.partition(":")[0].replace(".", "/")
         for name in (f"{module}.py", f"{module}/__init__.py"):
             if name in left_out and name not in files:
@@ -150,9 +165,27 @@ def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime,
                 requirements=code.requirements,
                 archive=code.archive,
                 bundle=bundle,
+                statement=statement_of(source.federation),
             )
         )
     return offers
+
+
+def offered_to(study: str, inbox: str, sites: Sequence[str]) -> tuple[str, list[str]]:
+    """The id of a study, and the sites that were offered it. `study`: a run's folder, or a name or an id in the inbox.
+    Raises OfferError."""
+    run = RunIdentity.of(Path(study))
+    wanted = study if run is None else study_id(run.federation, run.uid)
+    found = {site: Inbox(inbox, site).ids(wanted) for site in sites}
+    if not (ids := sorted({each for listed in found.values() for each in listed})):
+        raise OfferError(f"the inbox lists no study {study}; if release 0.3.0 has offered it, first offer it again")
+    if ids[1:]:
+        raise OfferError(f"several studies are named {study}; name a run's folder, or one of {', '.join(ids)}")
+    return ids[0], [site for site, listed in found.items() if listed]
+
+
+def _is_unnamed_table(name: str, content: bytes, include: Sequence[str]) -> bool:
+    return name not in include and not name.endswith(".py") and looks_like_records(name, content)
 
 
 def _external(federation: Federation) -> list[str]:

@@ -24,6 +24,7 @@ from pydantic import AwareDatetime, ConfigDict, Field, StringConstraints, Valida
 
 from metisfl.offers import OfferError
 from metisfl.offers.code import files_of
+from metisfl.offers.statement import Statement
 from metisfl.sites.bundle import Bundle
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.fields import GroupName, SpecModel
@@ -40,6 +41,31 @@ _NONCE = bytes(12)
 _CLOCK_ERROR = timedelta(days=1)
 
 
+def study_id(name: str, federation_uid: str) -> str:
+    """Tells apart the runs of federations with the same name."""
+    return f"{name}.{hashlib.sha256(federation_uid.encode()).hexdigest()[:8]}"
+
+
+class Withdrawal(SpecModel):
+    """Takes the place of a study's offer in the inbox."""
+
+    withdrawn: Annotated[str, StringConstraints(pattern=r"^[-a-z0-9]{1,63}\.[0-9a-f]{8}$")]
+    """The id of the study."""
+
+    site: GroupName
+    issued: AwareDatetime
+
+    @property
+    def study_id(self) -> str:
+        return self.withdrawn
+
+    def check(self, site: str, study: str, now: datetime) -> None:
+        """Raises OfferError unless it is for this site and this study, which is a name or an id."""
+        if site != self.site or study not in (self.study_id, self.study_id.partition(".")[0]):
+            raise OfferError(f"it withdraws the study {self.study_id} from the site {self.site}")
+        _check_date(self.issued, now)
+
+
 class Offer(SpecModel):
     model_config = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
 
@@ -52,6 +78,12 @@ class Offer(SpecModel):
     requirements: Annotated[list[Annotated[str, StringConstraints(max_length=1000)]], Field(max_length=1000)]
     archive: bytes
     bundle: Bundle
+    statement: Statement | None = None
+    """Release 0.3.0 refuses an offer that has one."""
+
+    @property
+    def study_id(self) -> str:
+        return study_id(self.terms.study, self.terms.federation_uid)
 
     @cached_property
     def files(self) -> dict[str, bytes]:
@@ -60,11 +92,21 @@ class Offer(SpecModel):
 
     @cached_property
     def digest(self) -> str:
-        """What a steward approves: code and terms, but neither dates nor certificates, which are renewed."""
+        """What a steward approves: code, terms and statement, but not dates or certificates, which are renewed."""
         # Without defaults, so that it stays the same when a later release adds a field.
         terms = self.terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
-        files = {name: hashlib.sha256(content).hexdigest() for name, content in self.files.items()}
-        return hashlib.sha256(json.dumps([terms, files], sort_keys=True).encode()).hexdigest()
+        stated = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
+        return _digest([terms, self._file_digests, *stated])
+
+    @property
+    def code_digest(self) -> str:
+        """Of the files, or of the class and the analyses if the study only uses what sites have installed."""
+        analyses = [each.model_dump(mode="json", exclude_defaults=True) for each in self.terms.analyses or ()]
+        return _digest(self._file_digests or [self.terms.entrypoint, analyses])
+
+    @property
+    def _file_digests(self) -> dict[str, str]:
+        return {name: hashlib.sha256(content).hexdigest() for name, content in self.files.items()}
 
     @property
     def short_digest(self) -> str:
@@ -75,18 +117,26 @@ class Offer(SpecModel):
         spec = self.bundle.spec
         if site != self.site or site != spec.group:
             raise OfferError(f"it is for the site {self.site}, and this is {site}")
-        if study != self.terms.study or study != spec.federation:
+        if study not in (self.terms.study, self.study_id) or self.terms.study != spec.federation:
             raise OfferError(f"it is the offer of another study, {self.terms.study}")
         if self.expires <= now:
             raise OfferError(f"it expired on {self.expires:%Y-%m-%d}; ask the coordinator to offer the study again")
-        if self.issued > now + _CLOCK_ERROR:
-            raise OfferError(f"it is dated {self.issued:%Y-%m-%d}; check this machine's clock and the coordinator's")
+        _check_date(self.issued, now)
         if spec.tls is None:
             raise OfferError("its federation does not use TLS, so anyone could act as its controller")
         files_of(self.archive)
 
 
-def seal(offer: Offer, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
+def _digest(content: object) -> str:
+    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
+
+
+def _check_date(issued: datetime, now: datetime) -> None:
+    if issued > now + _CLOCK_ERROR:
+        raise OfferError(f"it is dated {issued:%Y-%m-%d}; check this machine's clock and the coordinator's")
+
+
+def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
     once = X25519PrivateKey.generate()
     keys = (coordinator.public_key(), site, once.public_key())
     header = _FORMAT + b"".join(key.public_bytes_raw() for key in keys)
@@ -95,7 +145,7 @@ def seal(offer: Offer, coordinator: Ed25519PrivateKey, site: X25519PublicKey) ->
     return signed + coordinator.sign(signed)
 
 
-def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Offer:
+def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Offer | Withdrawal:
     """Nothing is decrypted or parsed before the signature has been verified. Raises OfferError."""
     if len(sealed) > MAX_BYTES:
         raise OfferError(TOO_LARGE)
@@ -114,7 +164,7 @@ def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey)
     except (InvalidSignature, InvalidTag, ValueError) as error:
         raise OfferError("it is damaged, or was changed after it was signed") from error
     try:
-        return Offer.model_validate_json(content)
+        return (Withdrawal if content.startswith(b'{"withdrawn":') else Offer).model_validate_json(content)
     except ValidationError as error:
         field = ".".join(map(str, error.errors()[0]["loc"]))
         raise OfferError(f"this release does not understand its field {field[:80]!r}; upgrade this site") from error

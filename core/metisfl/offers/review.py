@@ -8,23 +8,36 @@ import os
 import subprocess
 import sys
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from importlib.util import find_spec
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
+from typing import Any, NamedTuple
 
 from packaging.requirements import Requirement
 
+from metisfl.host.extras import CKKS, TABLES
 from metisfl.offers import OfferError
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.offer import Offer
 from metisfl.offers.settings import Site
+from metisfl.offers.studies import Study
+from metisfl.schemes import Scheme
 from metisfl.sites.budget_file import RecordError
 from metisfl.sites.policy import PolicyFile
 from metisfl.sites.record import Record, records_folder
 from metisfl.sites.row_history import notice_lines
+from metisfl.sites.study_terms import StudyTerms
 
 _CHECK_SECONDS = 120
+_LEARNER = "metisfl_learner"
+
+
+class Lack(NamedTuple):
+    """Why a study cannot read the site's data. `detail` can quote a cell, and `summary` does not."""
+
+    summary: str
+    detail: str
 
 
 def policy_file(site: Site, offer: Offer) -> str:
@@ -40,20 +53,54 @@ def conflicts(site: Site, offer: Offer, *, started: bool = False) -> list[str]:
     terms = offer.terms
     if (dataset := site.spec.datasets.get(terms.dataset)) is None:
         return [f"spec.datasets: this site has no data set {terms.dataset}"]
-    # The rules belong to the learner, which core does not import.
-    command = [sys.executable, "-P", "-m", "metisfl_learner.commands.conflicts"]
     question = {"file": policy_file(site, offer), "parameters": dataset.parameters, "started": started}
+    found: list[str] = ask_learner("conflicts", question, "the offer cannot be compared with the policy")
+    if terms.scheme.facts.encrypted and dataset.model_key is None:
+        found.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
+    return found
+
+
+def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
+    """A file that is missing, or a table that a learner would refuse. The file is read here, and nothing is sent."""
+    terms = offer.terms
+    if (dataset := site.spec.datasets.get(terms.dataset)) is None:
+        return []
+    parameters = {**terms.parameters, **folder.parameters(dataset)}
+    data = parameters["data"] if "data" in dataset.parameters else ""
+    if not data and terms.analyses:
+        return [Lack(*[f"data set {terms.dataset} has no parameter data, which names its file"] * 2)]
+    # Other code may take the parameter for an address or a name.
+    if "://" in data or not (terms.analyses or {"/", "."} & set(data)):
+        return []
+    if not os.access(folder.root / data, os.R_OK):
+        return [Lack(*[f"{data} does not exist, or this user cannot read it"] * 2)]
+    if terms.table is None or not all(map(find_spec, TABLES)):
+        return []
+    privacy = terms.differential_privacy
+    clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
+    question = {"table": terms.table.model_dump_json(by_alias=True), "parameters": parameters, "clips": clips}
+    try:
+        return [Lack(*each) for each in ask_learner("site_table", question, "the table was not checked")]
+    except OfferError as error:
+        return [Lack("the table could not be checked", str(error))]
+
+
+def fits(folder: SiteFolder, site: Site, study: Study) -> bool:
+    """Whether nothing speaks against running the study. Raises OfferError."""
+    return not (conflicts(site, study.offer, started=study.has_started) or lacking_data(folder, site, study.offer))
+
+
+def ask_learner(module: str, question: Mapping[str, Any], failure: str) -> Any:
+    """The rules and the readers of tables belong to the learner, which core does not import. Raises OfferError."""
+    command = [sys.executable, "-P", "-m", f"{_LEARNER}.commands.{module}"]
     try:
         answer = subprocess.run(
             command, input=json.dumps(question), capture_output=True, text=True, timeout=_CHECK_SECONDS, check=True
         )
     except subprocess.SubprocessError as error:
         why = str(getattr(error, "stderr", None) or error).strip().splitlines()[-1]
-        raise OfferError(f"the offer cannot be compared with the policy: {why}") from error
-    found: list[str] = json.loads(answer.stdout)
-    if terms.scheme.facts.encrypted and dataset.model_key is None:
-        found.append(f"spec.datasets.{terms.dataset}.modelKey: models are encrypted; get the key from another site")
-    return found
+        raise OfferError(f"{failure}: {why}") from error
+    return json.loads(answer.stdout)
 
 
 def similar_rows(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
@@ -70,12 +117,23 @@ def similar_rows(folder: SiteFolder, site: Site, offer: Offer) -> list[str]:
 
 
 def missing_packages(offer: Offer) -> list[str]:
-    """Requirements that this environment does not meet, and modules that the code imports and it lacks."""
-    unmet = [problem for line in offer.requirements if (problem := _unmet(line))]
-    own = {part.removesuffix(".py") for name in offer.files for part in PurePosixPath(name).parts}
+    """Requirements that this environment does not meet, and modules that the study needs and it lacks."""
+    unmet = [problem for line in offer.requirements if (problem := unmet_requirement(line))]
     # For a name without dots, find_spec imports nothing.
-    lacking = (name for name in sorted(set(_imported(offer.files)) - own - {"__main__"}) if find_spec(name) is None)
+    lacking = (name for name in needed_modules(offer.terms, offer.files) if find_spec(name) is None)
     return [*unmet, *(f"module {name}" for name in lacking)]
+
+
+def needed_modules(terms: StudyTerms, files: Mapping[str, bytes]) -> list[str]:
+    """The top-level modules, other than its own, that a study's code, its adapters and its terms need."""
+    classes = [terms.entrypoint, *(str(getattr(each, "entrypoint", None) or "") for each in terms.analyses or ())]
+    names = {each.partition(":")[0] for each in classes if each}
+    names.update(name for path, content in files.items() if path.endswith(".py") for name in _imported(content))
+    for name in sorted(names):
+        names.update(_of_adapter(name))
+    names.update(TABLES if terms.table else (), CKKS if terms.scheme is Scheme.CKKS else ())
+    own = {PurePosixPath(path).parts[0].removesuffix(".py") for path in files if path.endswith(".py")}
+    return sorted({name.partition(".")[0] for name in names} - own - {"__main__"})
 
 
 def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
@@ -89,17 +147,18 @@ def closest(offer: Offer, approved: Sequence[Offer]) -> Offer | None:
 
 
 def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
-    """Whether the same class of the same code, with the same analyses, was approved for the same data set."""
+    """Whether the same class of the same code, with the same analyses and statement, was approved for the data set."""
 
     def essence(of: Offer) -> tuple[object, ...]:
         terms = of.terms
         # An analysis that names no columns reads all of them.
-        return terms.dataset, terms.entrypoint, of.files, terms.analyses, terms.analyses and terms.table
+        return terms.dataset, terms.entrypoint, of.files, terms.analyses, terms.analyses and terms.table, of.statement
 
     return essence(offer) in map(essence, approved)
 
 
-def _unmet(line: str) -> str | None:
+def unmet_requirement(line: str, version: Callable[[str], str] = version) -> str | None:
+    """`version`: of an installed package; it raises PackageNotFoundError."""
     try:
         wanted = Requirement(line)
         if wanted.marker is not None and not wanted.marker.evaluate():
@@ -110,16 +169,26 @@ def _unmet(line: str) -> str | None:
         return line
 
 
-def _imported(files: Mapping[str, bytes]) -> Iterator[str]:
-    for content in (content for name, content in files.items() if name.endswith(".py")):
-        try:
-            # The text of a warning would bring the code to the terminal without being escaped.
-            with warnings.catch_warnings(action="ignore"):
-                tree = ast.parse(content)
-        except (SyntaxError, ValueError, RecursionError, MemoryError):
-            continue
-        for node in ast.walk(tree):
-            if isinstance(node, ast.Import):
-                yield from (alias.name.partition(".")[0] for alias in node.names)
-            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-                yield node.module.partition(".")[0]
+def _of_adapter(name: str) -> Iterator[str]:
+    """What one of the learner's own modules imports at once, such as the framework of an adapter."""
+    if name.startswith(f"{_LEARNER}.") and (spec := find_spec(_LEARNER)) and spec.origin:
+        path = Path(spec.origin).parent.joinpath(*name.split(".")[1:])
+        for file in filter(Path.is_file, (path.with_suffix(".py"), path / "__init__.py")):
+            for imported in _imported(file.read_bytes(), at_once=True):
+                yield imported
+                if imported.startswith(f"{name}.") and file.name == "__init__.py":
+                    yield from _of_adapter(imported)
+
+
+def _imported(source: bytes, *, at_once: bool = False) -> Iterator[str]:
+    try:
+        # The text of a warning would bring the code to the terminal without being escaped.
+        with warnings.catch_warnings(action="ignore"):
+            tree = ast.parse(source)
+    except (SyntaxError, ValueError, RecursionError, MemoryError):
+        return
+    for node in tree.body if at_once else ast.walk(tree):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
+            yield from (node.module, *(f"{node.module}.{alias.name}" for alias in node.names))

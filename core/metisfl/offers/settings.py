@@ -56,6 +56,9 @@ class SiteSpec(SpecModel):
     launcher: Annotated[list[_Text], Field(max_length=200)] = []
     """A command that starts each learner. {study}, {records} and {data} are replaced by paths."""
 
+    notify: Annotated[list[_Text], Field(max_length=200)] = []
+    """A command that gets each event as JSON on its standard input."""
+
     datasets: Annotated[dict[ObjectName, Dataset], Field(max_length=1000)] = {}
 
     def policy(self, dataset: str) -> PolicySpec:

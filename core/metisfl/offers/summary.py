@@ -30,6 +30,8 @@ _SUMS = {
     AnalysisType.CUSTOM: "whatever its code computes from the rows",
 }
 _MAX_DIFFED_LINES = 5000
+LABEL_END = 14
+"""Where the label of a row ends."""
 
 
 def escaped(text: str) -> str:
@@ -174,4 +176,4 @@ def _noise(terms: StudyTerms) -> str:
 
 
 def _row(label: str, text: str) -> str:
-    return f"  {label:<12} {text}"
+    return f"  {label}".ljust(LABEL_END) + f" {text}"

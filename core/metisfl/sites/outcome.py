@@ -15,6 +15,12 @@ OUTCOME_FILE = "outcome.json"
 LEAVING_FILE = "leaving"
 """Contains Paused or Left. A learner that is stopped by a signal tells the controller that reason."""
 
+UNREACHABLE_FILE = "unreachable"
+"""Exists from when the controller stops answering until the learner has joined again."""
+
+TOLD = "the site has declined"
+"""The message of `metisfl join --decline`, once the controller knows."""
+
 
 class JoinOutcome(StrEnum):
     """How `metisfl join` has ended."""

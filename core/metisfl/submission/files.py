@@ -20,6 +20,7 @@ from metisfl.local.folder.marker import RunIdentity
 from metisfl.local.folder.run_folder import RunFolder
 from metisfl.sites import SITE_KEY, ledger
 from metisfl.submission import SubmissionError
+from metisfl.submission.records import looks_like_records
 
 MAX_SETTINGS_BYTES = 100_000
 """Larger files of the same types usually contain data."""
@@ -50,6 +51,7 @@ class Reason(StrEnum):
     """Why a file or folder is not sent."""
 
     DATA = "data, or a file of an unknown type"
+    RECORDS = "looks like records of a table"
     KEY = "may contain a key or password"
     RUN = "output of a run"
     SITE = "state directory of a site's learner"
@@ -70,10 +72,10 @@ _Ignores = Sequence[tuple[Path, GitIgnoreSpec]]
 """The patterns of .gitignore files with their folders, outermost first."""
 
 
-def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = ()) -> Selection:
+def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), *, records: bool = True) -> Selection:
     """`include`: paths or glob patterns relative to `folder`, which are also sent; keys and hidden files only by their
-    own paths. `data`: relative paths of files and folders that are known to hold data. Raises SubmissionError and
-    OSError."""
+    own paths. `data`: relative paths of files and folders that are known to hold data. `records`: whether
+    files that look like records are sent without their own paths. Raises SubmissionError and OSError."""
     folder, selection = folder.resolve(), Selection()
     reasons = dict(_walk(folder, folder, _ignores_above(folder)))
     for path, reason in reasons.items():
@@ -87,6 +89,11 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = ()) 
     for path, reason in sorted(named, key=lambda each: each[1] is None):
         _list_folders_above(path, reasons)
         reasons[path] = reason
+    own_paths = {_relative(folder, pattern) for pattern in include}
+    for path, reason in reasons.items():
+        is_checked = not (records or reason or path.suffix == ".py" or path.relative_to(folder) in own_paths)
+        if is_checked and has_records(path):
+            reasons[path] = Reason.RECORDS
     for path, reason in reasons.items():
         name = path.relative_to(folder).as_posix()
         if reason is None:
@@ -94,6 +101,15 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = ()) 
         else:
             selection.left_out[f"{name}/" if path.is_dir() else name] = reason
     return selection
+
+
+def has_records(file: Path) -> bool:
+    """Raises OSError."""
+    return looks_like_records(file.name, _beginning(file))
+
+
+def _relative(folder: Path, pattern: str) -> Path:
+    return Path(pattern).resolve().relative_to(folder) if _is_inside(pattern, folder) else Path(pattern)
 
 
 def _list_folders_above(path: Path, reasons: dict[Path, Reason | None]) -> None:
@@ -167,7 +183,7 @@ def _beginning(path: Path) -> bytes:
 
 def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:
     """The files that a pattern names, also those in folders."""
-    relative = Path(pattern).resolve().relative_to(folder) if _is_inside(pattern, folder) else Path(pattern)
+    relative = _relative(folder, pattern)
     if relative.is_absolute() or ".." in relative.parts or not relative.parts:
         raise SubmissionError(f"--include {pattern}: name a file or folder inside of {folder}")
     if (folder / relative).is_file():

@@ -14,9 +14,10 @@ from metisfl import workspace
 from metisfl.display.formatting import size
 from metisfl.federation.source import CONTENT_FIELDS, pinned_name, source_sha256
 from metisfl.submission import NeedsImageError, SubmissionError
+from metisfl.submission.files import has_records
 from metisfl.submission.project import Project
 from metisfl.submission.requirements import Pinned, pin
-from metisfl.text import plural, shortened
+from metisfl.text import listed, plural, shortened
 
 MAX_BYTES = 1_000_000
 """Of the compressed files and the pins. A ConfigMap holds 1 MiB."""
@@ -78,6 +79,11 @@ class Submission:
                 yield "not sent, unless named with --include:"
                 yield from (
                     f"  {', '.join(shortened(each, _SHOWN_LEFT_OUT))} ({why})" for why, each in by_reason.items()
+                )
+            if records := [name for name, file in self.project.selection.sent.items() if has_records(file)]:
+                yield (
+                    f"warning: these files look like records, and all who can read the namespace's ConfigMaps see "
+                    f"them: {listed(records)}; to keep one here, move it to a folder `data`"
                 )
         if self.controller_source is not None:
             yield f"the controller gets {', '.join(self.project.controller_files)}, and installs nothing"

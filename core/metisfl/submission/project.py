@@ -70,7 +70,7 @@ class Project:
         cls, folder: Path, federation: Federation, embedded: dict[str, str], include: Sequence[str]
     ) -> Project:
         """The files in `folder` for the sites of a federation that exists. Raises SubmissionError and OSError."""
-        selection = select(folder, include, _data_paths(federation))
+        selection = select(folder, include, _data_paths(federation), records=False)
         # A Federation describes the other sites, too, and more rounds would count as other code.
         for name, file in list(selection.sent.items()):
             if file.suffix in (".yaml", ".yml") and name not in include and b"metisfl.dev/" in file.read_bytes():

@@ -16,7 +16,7 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.host.files import TextError, read_text
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.sites.outcome import LEAVING_FILE, JoinOutcome
+from metisfl.sites.outcome import LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
 from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.rpc import AGGREGATOR
@@ -81,9 +81,11 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
     gate = site_gate(settings)
     async with ControllerClient(settings.controller, certificates(settings), gate.ledger) as client:
         if settings.decline:
-            if not await report(client, _report_request(settings), "", pb.LEAVE_REASON_DECLINED):
+            has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
+            why = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED
+            if not await report(client, _report_request(settings), "", why):
                 raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
-            return JoinOutcome.STOPPED, "the site has declined"
+            return JoinOutcome.STOPPED, TOLD
         folder = settings.output_dir
         if folder is None and (settings.entrypoint == SCRIPT or settings.group_model) and settings.state_dir:
             folder = settings.state_dir / "published"  # A script's loop ends with the published model.
@@ -118,6 +120,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             share_errors=settings.share_errors,
             gate=gate,
             output=output,
+            on_contact=lambda reached: _note_contact(settings, reached),
         )
         error_text, reason = "", pb.LEAVE_REASON_UNSPECIFIED
         try:
@@ -146,6 +149,17 @@ def _code(settings: Settings) -> Code:
     if settings.entrypoint == SCRIPT:
         return Code("", {})  # The files that a command uses are not known.
     return code_of(settings.entrypoint, sys.path)
+
+
+def _note_contact(settings: Settings, reached: bool) -> None:
+    """For the program that runs `metisfl join`."""
+    if settings.outcome_file is not None:
+        file = settings.outcome_file.with_name(UNREACHABLE_FILE)
+        with suppress(OSError):
+            if reached:
+                file.unlink(missing_ok=True)
+            else:
+                file.touch()
 
 
 def _reason_for_leaving(settings: Settings) -> pb.LeaveReason.ValueType:

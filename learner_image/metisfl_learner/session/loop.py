@@ -93,6 +93,7 @@ class Session:
         share_errors: bool = False,
         gate: Gate | None = None,
         output: ModelOutput | None = None,
+        on_contact: Callable[[bool], None] = lambda _: None,
     ) -> None:
         """`needs`: capabilities that the controller must have. `output`: gets the published model."""
         self.lease = Lease()
@@ -111,6 +112,7 @@ class Session:
         self._outbox = Outbox()
         self._warnings = PendingWarnings()
         self._retries = Retries(give_up_after=connect_deadline_seconds)
+        self._on_contact = on_contact
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
         self._served = False
@@ -244,6 +246,7 @@ class Session:
                 self._client.forget_certificate()
             raise
         self._retries.contact()
+        self._on_contact(True)
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
         self._log.info("joined, share %d of %d", response.partition.index + 1, response.partition.count)
         self.lease.renew(response.lease)
@@ -354,6 +357,8 @@ class Session:
         delay = self._retries.delay()
         if code == grpc.StatusCode.UNAUTHENTICATED or self._retries.unanswered >= MAX_UNANSWERED:
             self.lease.lost()
+        if self._retries.unanswered >= MAX_UNANSWERED:
+            self._on_contact(False)
         name = code.name if code is not None else "closed"
         if delay is None:
             raise FatalError(

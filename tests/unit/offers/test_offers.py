@@ -274,7 +274,8 @@ def test_a_missing_inbox_is_named(group):
 
 
 def test_a_study_that_waits_for_its_turn_says_so(group, monkeypatch):
-    monkeypatch.setattr(service, "Learner", lambda place, offer, plan: SimpleNamespace(plan=plan, ending=lambda: None))
+    running = {"ending": lambda: None, "is_cut_off": False, "is_stopping": False}
+    monkeypatch.setattr(service, "Learner", lambda place, offer, plan: SimpleNamespace(plan=plan, **running))
     prepare(group, "two")
     group.offer("two")
     group.edit("site-a", lambda spec: spec.update(maxRunning=1))
@@ -283,7 +284,9 @@ def test_a_study_that_waits_for_its_turn_says_so(group, monkeypatch):
     for name in folder.names():
         folder.decide(name, "approve", folder.study(name).offer.digest)
     service.Service(folder).step()
-    listed = group.site("site-a", "list")
+    assert "one    approved" in group.site("site-a", "list")  # Nothing runs without the service.
+    with folder.serving():
+        listed = group.site("site-a", "list")
     assert "one    running" in listed
     assert "two    approved  values    spec.maxRunning is reached; it waits for one to end" in listed
 

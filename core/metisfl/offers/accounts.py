@@ -1,0 +1,152 @@
+"""A site's account of all its studies: who decided what, what has left, and what remains of each limit."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from metisfl.display.formatting import size
+from metisfl.offers import OfferError, limits
+from metisfl.offers.folder import SiteFolder
+from metisfl.offers.journal import Entry, Event
+from metisfl.offers.offer import SHORT_DIGEST, Offer
+from metisfl.offers.settings import Site
+from metisfl.offers.studies import State, Study, labels
+from metisfl.sites import ledger
+from metisfl.text import plural
+
+NOT_KEPT = "not recorded"
+
+_SENT = {
+    "update": "model update",
+    "model": "whole model",
+    "frozen": "fixed part of a model",
+    "evaluation": "report on a model's quality",
+    "statistics": "answer with statistics of columns",
+    "sums": "answer with sums for analyses",
+    "ready": "report of the number of records",
+}
+_NOT_SENT = {
+    "terms",
+    "training",
+    "evaluating",
+    "merging",
+    "charge",
+    "usage",
+    "question",
+    "analysis",
+    "published",
+    "similarRows",
+}
+"""Entries of any other kind are messages, so that a kind of a later release is counted."""
+
+
+@dataclass(frozen=True)
+class StudyAccount:
+    """`approved`: its offers that were approved, oldest first. `sent`: phrases."""
+
+    study: Study
+    label: str
+    state: State
+    entries: list[Entry]
+    approved: list[Offer]
+    sent: list[str]
+
+
+@dataclass(frozen=True)
+class Account:
+    """`problems`: why it may be incomplete."""
+
+    site: Site
+    at: datetime
+    studies: list[StudyAccount]
+    limits: dict[str, list[limits.Limit]]
+    problems: list[str]
+
+    @classmethod
+    def of(cls, folder: SiteFolder, site: Site) -> Account:
+        """Raises OfferError if the journal is damaged, and OSError."""
+        studies, problems = folder.studies()
+        folder.record(*(study.key for study in studies))
+        entries, approved, now, served = folder.entries(), folder.approved(), datetime.now(UTC), folder.is_served()
+        accounts, named = [], labels(studies)
+        for study in sorted(studies, key=lambda each: each.offer.issued):
+            try:
+                sent = sent_phrases(_ledger(folder.workplace(study.key), expected=study.has_started))
+            except (OSError, ledger.LedgerError) as error:
+                sent = ["not known, because the study's ledger is missing or damaged"]
+                problems.append(f"the ledger of {named[study.key]} cannot be read: {error}")
+            own = [entry for entry in entries if entry.study == study.id]
+            offers = [offer for offer in approved if offer.study_id == study.id]
+            accounts.append(StudyAccount(study, named[study.key], study.state(now, served=served), own, offers, sent))
+        lost = (entry for entry in entries if entry.study and entry.study not in {study.id for study in studies})
+        problems += [f"a study whose offer is no longer stored: {decision_line(entry)}" for entry in lost]
+        for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
+            if place.parents[1].name not in named:
+                problems.append(f"{place} belongs to none of these studies; read it with `metisfl ledger`")
+        left = {}
+        for dataset in site.spec.datasets:
+            try:
+                left[dataset] = limits.of_dataset(folder, site, dataset)
+            except OfferError as error:
+                problems.append(f"the limits of {dataset} are not known: {error}")
+        return cls(site, now, accounts, left, problems)
+
+    def lines(self) -> Iterator[str]:
+        """Every line must pass through `summary.escaped`."""
+        for each in self.studies:
+            offer = each.study.offer
+            yield f"{each.label}: {each.state}, on data set {offer.terms.dataset}"
+            yield from (f"  {label}: {text}" for label, text in (offer.statement.rows() if offer.statement else ()))
+            yield from (f"  {decision_line(entry)}" for entry in each.entries)
+            yield f"  sent: {', '.join(each.sent) or 'nothing'}"
+        for dataset, found in self.limits.items():
+            yield f"data set {dataset}:"
+            yield from (f"  {limit.name}: {limit.text}" for limit in found)
+        yield from (f"warning: {problem}" for problem in self.problems)
+
+
+def when(entry: Entry) -> str:
+    return f"{entry.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC" if entry.at else f"time {NOT_KEPT}"
+
+
+def who(entry: Entry) -> str:
+    """Empty for what nobody at the site has done."""
+    if entry.kind in (Event.WAITING, Event.WITHDRAWN):
+        return "the coordinator"
+    if entry.kind in (Event.ENDED, Event.FAILED, Event.REFUSED, Event.CLEANED):
+        return ""
+    if (by := entry.by) is None or not (by.automatic or by.account):
+        return NOT_KEPT
+    if by.automatic:
+        return "automatic: the code was approved before"
+    return f"{by.name} (account {by.account})" if by.name else f"account {by.account}"
+
+
+def what(entry: Entry) -> str:
+    return "offered" if entry.kind is Event.WAITING else entry.kind
+
+
+def decision_line(entry: Entry) -> str:
+    by = f", who: {who(entry)}" if who(entry) else ""
+    return f"{when(entry)}: {entry.name} ({entry.offer[:SHORT_DIGEST]}) {what(entry)}{by}"
+
+
+def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
+    counts, total = Counter[str](), 0
+    for entry in entries:
+        if entry["kind"] not in _NOT_SENT:
+            counts[entry["kind"] if entry["kind"] in _SENT else ""] += 1
+            total += entry.get("bytes", 0)
+    phrases = [f"{counts[kind]} × {text}" for kind, text in _SENT.items() if counts[kind]]
+    phrases += [f"{plural(counts[''], 'other message')}, such as warnings and the code's checksum"] * bool(counts[""])
+    return [*phrases, f"{size(total)} of model data in all"] if total else phrases
+
+
+def _ledger(place: Path, *, expected: bool) -> Iterator[ledger.Entry]:
+    """A learner that has never reached its controller may have no ledger, but it has a folder."""
+    if (file := place / "state" / ledger.FILE).is_file() or (expected and not file.parent.is_dir()):
+        yield from ledger.read_ledger(file)

@@ -1,0 +1,76 @@
+"""Gives the journal's events to the command in `spec.notify`: in order, and each at least once."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+
+from metisfl.host.files import write_private
+from metisfl.offers import OfferError
+from metisfl.offers.folder import SiteFolder
+from metisfl.offers.journal import DECISIONS, Entry, Event
+from metisfl.offers.offer import SHORT_DIGEST
+from metisfl.offers.settings import Site
+
+_SECONDS = 30
+_ANSWERS = (*DECISIONS, Event.WAITING, Event.WITHDRAWN)
+_TEXTS = {
+    Event.WAITING: "the study {} waits for a decision; read it with: metisfl site show {}",
+    Event.APPROVED: "the study {} was approved automatically; see: metisfl site show {}",
+    Event.WITHDRAWN: "the coordinator has withdrawn the study {}",
+    Event.ENDED: "the study {} has ended",
+    Event.FAILED: "the study {} has failed; see: metisfl site show {}",
+    Event.REFUSED: "the study {} was refused by the policy or the controller; see: metisfl site show {}",
+}
+
+
+def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | None:
+    """None for what a person has done, and for an offer that no longer waits. It has no free text of a study."""
+    if entry.kind is Event.APPROVED and not (entry.by and entry.by.automatic):
+        return None
+    if entry.kind is Event.WAITING and any(each.study == entry.study and each.kind in _ANSWERS for each in later):
+        return None
+    if not (text := entry.text or _TEXTS.get(entry.kind, "").format(entry.name, entry.study)):
+        return None
+    about = {"study": entry.name, "id": entry.study, "digest": entry.offer[:SHORT_DIGEST]} if entry.study else {}
+    when = {"time": entry.at.isoformat(timespec="seconds")} if entry.at else {}
+    return {"event": entry.kind, "site": site, "dataset": entry.dataset, **about, **when, "text": f"{site}: {text}"}
+
+
+def deliver(folder: SiteFolder, site: Site) -> None:
+    """Raises OfferError if the command fails, and OSError. The next call then begins with the same event."""
+    file, entries, last = folder.root / "notified", folder.entries(), ""
+    with suppress(FileNotFoundError):
+        last = file.read_text(encoding="utf-8", errors="replace")
+    first = next((number + 1 for number, entry in enumerate(entries) if entry.key == last), 0)
+    for number, entry in enumerate(entries[first:], first):
+        # Written first, so that a full disk does not make the command run again and again.
+        write_private(file, (entries[number - 1].key if number else "").encode())
+        if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
+            _run(site.spec.notify, json.dumps(event) + "\n", folder)
+        write_private(file, entry.key.encode())
+
+
+def _run(command: Sequence[str], event: str, folder: SiteFolder) -> None:
+    # A file instead of a pipe, which a program that the command leaves behind would keep open.
+    with tempfile.TemporaryFile() as output:
+        try:
+            done = subprocess.run(
+                command,
+                input=event.encode(),
+                stdout=output,
+                stderr=output,
+                cwd=folder.root,
+                timeout=_SECONDS,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            # The text of the exception has the command, which may contain a token.
+            raise OfferError(f"{command[0]} has not ended within {_SECONDS} s; it will be tried again") from None
+        if done.returncode:
+            output.seek(0)
+            said = " ".join(output.read(300).decode(errors="replace").split())
+            raise OfferError(f"{command[0]} has ended with status {done.returncode} ({said}); it will be tried again")

@@ -1,0 +1,49 @@
+"""Reads a site's table as a study declares it, before anything runs. `metisfl site` starts it.
+
+Standard input: JSON with `table`, `parameters`, and `clips`, if values beyond the declaration are not refused.
+Standard output: a JSON list of the problems, each without and with what it quotes from the file.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from metisfl.spec.table import TableSpec, read_table
+from metisfl_learner.tables.clipping import read_clipped
+from metisfl_learner.tables.digests import row_digests
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.options import FileOptions
+from metisfl_learner.tables.reading import Rows, read_rows
+
+_MAX_PROBLEMS = 5
+
+
+def problems(table: TableSpec, parameters: Mapping[str, str], *, clips: bool) -> list[tuple[str, str]]:
+    """Reading ends at the first problem, so it is repeated without that column."""
+    found: list[tuple[str, str]] = []
+    read: Callable[..., Rows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
+    columns, names = list(table.columns), [table.person, *(column.name for column in table.columns)]
+    while columns and len(found) < _MAX_PROBLEMS:
+        try:
+            options, identify = FileOptions().overridden_by(parameters), partial(row_digests, person=table.person)
+            read(parameters["data"], columns, options, lambda _: None, identify=identify, others=names)
+            break
+        except TableError as error:
+            subject = "the table" if error.column is None else f"column '{error.column}'"
+            found.append((f"{subject} is missing, or is not as the study declares it", str(error)))
+            if error.column not in [column.name for column in columns]:
+                break
+            columns = [column for column in columns if column.name != error.column]
+    return found
+
+
+def main() -> None:
+    question = json.load(sys.stdin)
+    json.dump(problems(read_table(question["table"]), question["parameters"], clips=question["clips"]), sys.stdout)
+
+
+if __name__ == "__main__":
+    main()

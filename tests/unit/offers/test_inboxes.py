@@ -1,0 +1,71 @@
+"""Inboxes behind web servers, and on S3 with a key that may only get and put objects."""
+
+import os
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from metisfl.offers import OfferError
+from metisfl.offers.inbox import Inbox, checksum
+from tests.unit.offers.staged import SITE
+
+
+class Store(BaseHTTPRequestHandler):
+    def answer(self, status, body=b""):
+        self.send_response(status)
+        for header in (("Content-Length", len(body)), ("ETag", '"1"'), ("Last-Modified", self.date_time_string())):
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_GET(self):
+        found = self.server.objects.get(self.path) if self.server.may_get else None
+        self.answer(403 if found is None else 200, found or b"")
+
+    def do_PUT(self):
+        content = self.rfile.read(int(self.headers["Content-Length"]))
+        if self.headers["If-None-Match"] == "*" and self.path in self.server.objects:
+            return self.answer(412)
+        self.server.objects[self.path] = content
+        return self.answer(200)
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def store(monkeypatch):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Store) as server:
+        server.objects, server.may_get, server.url = {}, True, f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        for name in [name for name in os.environ if name.lower().endswith("_proxy") or name.startswith("AWS_")]:
+            monkeypatch.delenv(name)
+        for name, value in {"ENDPOINT_URL": server.url, "ACCESS_KEY_ID": "a", "SECRET_ACCESS_KEY": "b"}.items():
+            monkeypatch.setenv(f"AWS_{name}", value)
+        yield server
+        server.shutdown()
+
+
+def test_offers_need_no_right_to_list_the_bucket(store):
+    inbox = Inbox("s3://files/consortium", "a")
+    inbox.put("one.00000001", b"1")
+    inbox.put("one.00000002", b"2")
+    expected = {"one.00000001": checksum(b"1"), "one.00000002": checksum(b"2")}
+    assert Inbox(f"{store.url}/files/consortium", "a").index() == expected
+    store.may_get, before = False, dict(store.objects)
+    with pytest.raises(OfferError, match="s3:GetObject"):
+        inbox.put("two.00000003", b"3")
+    assert store.objects == before
+
+
+def test_an_address_is_requested_as_it_is_written(store):
+    store.objects["/lab%2Foffers/a/index?token=x%2By"] = f"one {'0' * 64}\n".encode()
+    assert list(Inbox(f"{store.url}/lab%2Foffers/?token=x%2By", "a").index()) == ["one"]
+
+
+def test_an_inbox_that_has_moved_does_not_look_empty(staged):
+    stage = staged()
+    stage.receive("one")
+    (stage.root / "inbox" / SITE).rename(stage.root / "elsewhere")
+    assert f"{SITE}/index is not found" in stage.command("list")

@@ -1,0 +1,77 @@
+"""An offer sends no rows by accident."""
+
+import json
+import random
+
+import pytest
+import yaml
+
+from metisfl.submission.records import looks_like_records
+from metisfl.submission.sending import Request
+
+
+def forms(seed, count):
+    chance = random.Random(seed)
+    names = ["Ann Lee", "Bo", "Müller, Eva", "O'Neil"]
+    rows = [{"name": chance.choice(names), "age": chance.randint(20, 90), "ill": chance.random()} for _ in range(count)]
+    cells = [list(rows[0]), *(list(row.values()) for row in rows)]
+    for number, mark in enumerate(",;\t|"):
+        yield f"{number}.txt", "\r\n".join(mark.join(f'"{cell}"' for cell in row) for row in cells)
+    yield "aligned.txt", "\n".join("".join(f"{cell:<24}" for cell in row) for row in cells)
+    yield "spaces.txt", "\n".join(f"{row['age']} {row['ill']}" for row in rows)
+    yield "words.txt", "\n".join(f"{chance.choice('fm')},{chance.choice(['yes', 'no'])}" for _ in rows)
+    yield "misnamed.yaml", "\n".join(f"{row['age']},{row['ill']}" for row in rows)
+    yield "objects.json", json.dumps({"export": {"patients": rows}})
+    yield "lists.json", json.dumps(cells)
+    yield "lines.json", "\n".join(map(json.dumps, rows))
+    yield "columns.json", json.dumps({key: [row[key] for row in rows] for key in rows[0]})
+    yield "pandas.json", json.dumps({key: {at: row[key] for at, row in enumerate(rows)} for key in rows[0]})
+    yield "by-id.yaml", yaml.safe_dump({f"p{at}": row for at, row in enumerate(rows)})
+    yield "rows.toml", "".join(f"[[patient]]\nage = {row['age']}\nill = {row['ill']}\n" for row in rows)
+    yield "dump.sql", "INSERT INTO p (age, ill)\nVALUES " + ",".join(f"({row['age']}, {row['ill']})" for row in rows)
+
+
+@pytest.mark.parametrize(("seed", "count"), [(0, 5), (1, 6), (2, 40)])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_table_is_recognised_in_any_form(seed, count, encoding):
+    assert [name for name, text in forms(seed, count) if not looks_like_records(name, text.encode(encoding))] == []
+
+
+SETTINGS = {
+    "requirements.txt": "".join(f"package-{each}>={each}.0,<9 ; python_version > '3'\n" for each in range(9)),
+    "config.json": json.dumps({"layers": [64, 32, 16, 8, 4, 2], "optimizer": {"rate": 0.1, "betas": [0.9, 0.99]}}),
+    "config.yaml": "".join(f"option_{each}: {each}, or more\n" for each in range(9)),
+    "setup.cfg": "[model]\n" + "".join(f"size_{each} = {each}, 2\n" for each in range(9)),
+    "labels.txt": "cat\ndog\nbird\nfish\nhorse\nsheep\n",
+    "cohort.sql": "SELECT\n" + "".join(f"  round(c{each}, 2) AS d{each},\n" for each in range(9)) + "  id FROM p;\n",
+    "learner.py": "SIZES = [(1, 2), (3, 4), (5, 6), (7, 8), (9, 10)]\n",
+}
+
+
+def test_settings_and_queries_are_no_records():
+    assert [name for name, text in SETTINGS.items() if looks_like_records(name, text.encode())] == []
+
+
+def test_records_are_only_offered_by_their_own_paths(staged):
+    stage, table = staged(), dict(forms(0, 30))["objects.json"]
+    (stage.project / "extra").mkdir()
+    (stage.project / "extra" / "tried.json").write_text(table)
+    (stage.project / "pasted.py").write_text(f"ROWS = {table}")
+    stage.prepare("one")
+    printed = stage.send("one", "--dry-run", "--include", "extra")
+    assert not list((stage.root / "inbox").iterdir())
+    assert "code: learner.py, pasted.py\n" in printed
+    assert "left out, because they look like records of a table: extra/tried.json\n" in printed
+    assert "which look like records: pasted.py\n" in printed
+    assert "which look like records: extra/tried.json, " in stage.send("one", "--include", "extra/tried.json")
+    assert "extra/tried.json" in stage.folder.study("one").offer.files
+
+
+def test_submit_sends_them_with_a_warning(staged):
+    stage = staged()
+    (stage.project / "tried.txt").write_text(dict(forms(0, 30))["0.txt"])
+    (stage.project / "federation.yaml").write_text(yaml.safe_dump(stage.federation("one")))
+    request = Request(stage.project, (), (), None, None)
+    submission = request.submission(request.project(), None, None)
+    (warning,) = (line for line in submission.listing() if "look like records" in line)
+    assert "tried.txt" in warning
