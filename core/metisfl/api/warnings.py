@@ -15,6 +15,8 @@ class WarningReason(StrEnum):
 
     # The controller
 
+    MOCK_RUN = "MockRun"
+    """`metisfl run --mock` has invented the rows, so the results say nothing about any real data."""
     NEVER_CONTRIBUTED = "NeverContributed"
     """No update of this learner is in the model."""
     LEARNER_LOST = "LearnerLost"

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from metisfl.local.folder.run_folder import RunFolder
     from metisfl.local.results.outcome import Outcome
+    from metisfl.spec import Federation
 
 
 @click.command(short_help="Run a federation on this machine.")
@@ -47,6 +48,11 @@ if TYPE_CHECKING:
 @click.option(
     "--endpoint", metavar="HOST:PORT", help="The address that sites connect to, for their bundles.  [default: --listen]"
 )
+@click.option(
+    "--mock",
+    is_flag=True,
+    help="Run all learners here, also those of sites, on invented rows that fit spec.table. The outputs say so.",
+)
 @key_option("The model key, if the federation encrypts its models.  [default: a new one, kept as DIR-model.key]")
 @json_option
 @click.option("opens", "--open", is_flag=True, help="Open the web page of the run in a browser.")
@@ -68,6 +74,7 @@ def run(
     archive: Path | None,
     listen: str | None,
     endpoint: str | None,
+    mock: bool,
     key_file: Path | None,
     as_json: bool,
     opens: bool,
@@ -96,6 +103,7 @@ def run(
       metisfl run federation.yaml --set termination.maxRounds=3 --set training.learningRate=0.1
       metisfl run federation.yaml --output out --json | tail -1 | jq .metrics
       metisfl run federation.yaml --output out --resume
+      metisfl run federation.yaml --mock
       metisfl run federation.yaml --from digits.tar
       metisfl run federation.yaml --listen 0.0.0.0:50051 --endpoint fl.example.org:50051
     """
@@ -109,6 +117,8 @@ def run(
         raise click.UsageError(
             "--resume continues the run in --output, and --from continues from an archive: choose one"
         )
+    if mock and (listen or endpoint or archive):
+        raise click.UsageError("--mock admits no sites and continues no real run; omit --listen, --endpoint and --from")
     from rich.console import Console
 
     from metisfl.host.disks import DiskError
@@ -124,8 +134,12 @@ def run(
         definition = Definition.read(file, overrides)
         for problem in definition.objections:
             click.echo(f"{file}: warning, this does not work as intended in a cluster: {problem}", err=True)
-        folder = RunFolder((output or definition.new_output()).absolute(), given=file)
-        resume_command = _resume_command(file, overrides, folder, key_file)
+        named = definition.as_mock(Path.cwd()) if mock else definition
+        folder = RunFolder((output or named.new_output()).absolute(), given=file)
+        resume_command = _resume_command(file, overrides, folder, key_file) + (" --mock" if mock else "")
+        if mock:
+            definition = definition.as_mock(folder.root)
+            _announce_mock(definition.federation)
         outcome = definition.run(
             folder,
             display_for(console, quiet=no_progress),
@@ -147,6 +161,16 @@ def run(
     if as_json:
         click.echo(json.dumps(outcome.as_json()))
     context.exit(outcome.exit_code)
+
+
+def _announce_mock(federation: Federation) -> None:
+    from metisfl.local.inputs.mock import NOTICE, named_files
+
+    click.echo(NOTICE, err=True)
+    if names := named_files(federation):
+        click.echo(
+            f"warning: only the parameter data is replaced, and these name files too: {', '.join(names)}", err=True
+        )
 
 
 @contextmanager

@@ -132,6 +132,24 @@ def _dataset(option: str) -> tuple[str, str]:
     return name, str(Path(path).expanduser().absolute())
 
 
+@site.command(short_help="Describe the site for authors of studies.")
+@_in_folder
+def describe(folder: SiteFolder) -> None:
+    """Write NAME.description.yaml, with the data sets, their columns, rounded sizes and policies, and the packages.
+
+    It has no rare values, bounds or paths. Read it, and send it to the coordinator for `metisfl check --sites`.
+    """
+    from metisfl.host.files import write_text
+    from metisfl.offers import description
+    from metisfl.spec.reading.documents import yaml_text
+
+    settings = folder.settings()
+    described = description.describe(folder, settings, lambda line: _print([line], err=True))
+    file = folder.root / f"{settings.metadata.name}{description.SUFFIX}"
+    write_text(file, yaml_text(described.model_dump(mode="json", by_alias=True, exclude_defaults=True)))
+    click.echo(f"{file}: read it, and then send it to the coordinator; nothing has been sent")
+
+
 @site.command(short_help="Fetch offers, and run the approved studies.")
 @_in_folder
 def serve(folder: SiteFolder) -> None:

@@ -38,19 +38,23 @@ def statistics(name: str, namespace: str | None, kube_context: str | None, as_js
 
 
 def _of_run(folder: Path) -> StatisticsDocument:
+    from metisfl.api.warnings import WarningReason
     from metisfl.local.folder.run_folder import RunFolder
     from metisfl.local.results.record import RunRecord
 
     summary = RunFolder(folder).summary
     try:
-        found = RunRecord.model_validate_json(summary.read_bytes()).statistics
+        record = RunRecord.model_validate_json(summary.read_bytes())
     except OSError as error:
         advice = "while a run continues, its web page shows the statistics"
         raise click.ClickException(f"{summary} cannot be read: {error.strerror}; {advice}") from error
     except ValueError as error:
         raise click.ClickException(f"{summary} is not the summary of a run") from error
-    if found is None:
+    if (found := record.statistics) is None:
         raise click.ClickException(
             f"the run in {folder} has no statistics: spec.table is not set, or the run ended before it had them"
         )
+    for warning in record.warnings:
+        if warning.reason == WarningReason.MOCK_RUN:
+            click.echo(f"warning: {warning}", err=True)
     return found

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Container, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from metisfl.host.platforms import usable_processors
 from metisfl.local.browser import open_page
 from metisfl.local.folder.address import SiteAddress
 from metisfl.local.folder.run_folder import RunFolder, RunFolderError, new_folder
+from metisfl.local.inputs import mock
 from metisfl.local.inputs.data_paths import with_data_paths
 from metisfl.local.inputs.initial_model import with_initial_model
 from metisfl.local.inputs.model_key import create_key, key_file_of
@@ -71,6 +72,13 @@ class Definition:
         federation = with_initial_model(with_data_paths(federation, beside), beside, RUNS)
         return cls(federation, source, beside, file.objections(overrides))
 
+    def as_mock(self, output: Path) -> Definition:
+        """For a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
+        try:
+            return replace(self, federation=mock.mocked(self.federation, output))
+        except SpecError as error:
+            raise DefinitionError("\n".join(error.problems)) from error
+
     def new_output(self) -> Path:
         """Create a new folder for a run without --output. Raises RunFolderError."""
         return new_folder(RUNS, f"{self.federation.metadata.name}-{datetime.now():%Y%m%d-%H%M%S}")
@@ -108,6 +116,8 @@ class Definition:
         if key_file is not None:
             create_key(key_file)
         with disk_errors(folder.root):
+            if mock.is_mock(self.federation):
+                mock.write_tables(self.federation, folder.root)
             if self.source:
                 folder.write_source(self.source)
             code = [folder.source, self.beside] if self.source else [self.beside]

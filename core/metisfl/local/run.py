@@ -15,6 +15,7 @@ from metisfl.display.interface import Display
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.local.folder.run_folder import RunFolder
+from metisfl.local.inputs import mock
 from metisfl.local.plan import HostSettings, learners_environment
 from metisfl.local.processes.group import Launch, ProcessGroup
 from metisfl.local.processes.interrupts import Interrupted, Interrupts
@@ -76,6 +77,8 @@ def run_federation(
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
                     findings, refused_by = session.collect(), _refusing(supervisor)
+                    if findings is not None and mock.is_mock(federation):
+                        findings = _marked_as_mock(findings)
                 finally:
                     session.close()
                     restarts = supervisor.restarts()
@@ -107,6 +110,12 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
             str(error), FailedProcess(error.process, log, tuple(lines)), isinstance(error, ScriptUnfinishedError)
         )
     return None
+
+
+def _marked_as_mock(findings: Findings) -> Findings:
+    for file in filter(None, (findings.model, findings.best)):
+        mock.mark_model(file)
+    return replace(findings, document=mock.marked(findings.document))
 
 
 def _refusing(supervisor: Supervisor) -> FailedProcess | None:

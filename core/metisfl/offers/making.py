@@ -31,6 +31,8 @@ from metisfl.tls.pem import read_certificates
 if TYPE_CHECKING:
     from metisfl.cluster.access import Cluster
 
+_NEEDS_TLS = "sites accept offers only from federations with TLS; remove spec.security.tls.mode"
+
 
 def read_cards(folder: Path) -> dict[str, SiteCard]:
     """The public files of sites, by their names. Raises OfferError."""
@@ -139,20 +141,28 @@ class Code:
         return bool({f"{module}.py", f"{module}/__init__.py"} & files_of(self.archive).keys())
 
 
-def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime, expires: datetime) -> list[Offer]:
-    """One for each external group in `sites`. Raises OfferError."""
-    spec = source.federation.spec
+def check_can_be_offered(federation: Federation) -> None:
+    """Raises OfferError."""
+    spec = federation.spec
     if "command" in spec.learner.model_fields_set:
         raise OfferError(
             "a study with spec.learner.command cannot be offered; sites run a class, or use `metisfl join`"
         )
     if spec.learner.dataset is None:
         raise OfferError("set spec.learner.dataset to the name that the sites have for their data")
+    if not spec.security.tls.enabled:
+        raise OfferError(_NEEDS_TLS)
+
+
+def make_offers(source: Source, code: Code, sites: Sequence[str], now: datetime, expires: datetime) -> list[Offer]:
+    """One for each external group in `sites`. Raises OfferError."""
+    spec = source.federation.spec
+    check_can_be_offered(source.federation)
     offers = []
     for group in (each for each in spec.learner_groups if each.external and each.name in sites):
         bundle = source.bundles[group.name]
         if bundle.spec.tls is None:
-            raise OfferError("sites accept offers only from federations with TLS; remove spec.security.tls.mode")
+            raise OfferError(_NEEDS_TLS)
         enrols_until = read_certificates(bundle.spec.tls.certificate.encode())[0].not_valid_after_utc
         if enrols_until <= now:
             raise OfferError(f"the bundle of {group.name} has expired; restart the run with --resume to renew it")

@@ -22,15 +22,17 @@ from metisfl.spec.noise import noise_of
 from metisfl.text import plural
 
 _STYLE = """
-@page { margin: 14mm }
+@page { margin: 12mm 14mm }
 body { font: 14px/1.4 system-ui, sans-serif; color: #111; background: #fff; max-width: 52em; margin: 2em auto;
   padding: 0 1em; overflow-wrap: anywhere }
 h1 { font-size: 1.6em; margin: 0 } h2 { font-size: 1.2em; margin: 1.1em 0 .3em; border-bottom: 1px solid #888 }
 h3 { font-size: 1.05em; margin: 1em 0 .2em } h2, h3 { break-after: avoid } p, ul { margin: .3em 0 }
 table { border-collapse: collapse; width: 100%; margin: .3em 0 } tr { break-inside: avoid }
 th, td { text-align: left; vertical-align: top; padding: .12em .8em .12em 0; border-bottom: 1px solid #ddd }
-th { overflow-wrap: normal } tbody th { width: 9.5em; font-weight: 600 } small { color: #444 }
-@media print { body { font-size: 9pt; line-height: 1.3; margin: 0; padding: 0; max-width: none } }
+thead + tbody td { min-width: 6em } th { overflow-wrap: normal }
+tbody th { width: 9.5em; font-weight: 600 } small { color: #444 }
+@media print { body { font-size: 8.5pt; line-height: 1.2; margin: 0; padding: 0; max-width: none }
+  h2 { margin-top: .8em } }
 """
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 _STATES = {
@@ -128,15 +130,15 @@ def report_page(account: Account) -> str:
         account.at,
         *([_tag("h2", "This account is incomplete"), _list(account.problems)] if account.problems else []),
         _tag("h2", "Overview"),
-        _table(("Study", "Data set", "State", "Has anything left?"), overview)
+        _table(("Study", "Data set", "State", "Was anything sent?"), overview)
         if overview
         else _tag("p", "No study has been offered."),
         _tag("h2", "What remains of each limit"),
         _tag("p", "This site's limits hold for a data set, over all studies together."),
         _table(("Data set", "Limit", "Use", "Remaining"), left),
-        _tag("h2", "Who decided what, and what has left"),
+        _tag("h2", "Who decided what, and what was sent"),
         *(part for each in account.studies for part in _study(each)),
-        _tag("p", _tag("small", f"What has left is taken from each study's ledger. {_TRUST} {_DIGEST}")),
+        _tag("p", _tag("small", f"What was sent is taken from each study's ledger. {_TRUST} {_DIGEST}")),
     )
 
 
@@ -149,9 +151,15 @@ def _study(account: StudyAccount) -> Iterator[_Markup]:
         stated = [row for row in _stated(offer) if offer.statement or row[0] == "Purpose"]
         protection = " ".join(_contribution(offer.terms))
         yield _facts(
-            [version, *stated, ("Task", _task(offer.terms)), ("Data", _data(offer.terms)), ("Contribution", protection)]
+            [
+                version,
+                *stated,
+                ("Task", _task(offer.terms)),
+                ("Data", _data(offer.terms)),
+                ("Asked to send", protection),
+            ]
         )
-    yield _facts([("Has left this site", "; ".join(account.sent) or "Nothing.")])
+    yield _facts([("Was sent", "; ".join(account.sent) or "Nothing.")])
     yield _history(account.entries, named=False)
 
 

@@ -124,11 +124,13 @@ def missing_packages(offer: Offer) -> list[str]:
     return [*unmet, *(f"module {name}" for name in lacking)]
 
 
-def needed_modules(terms: StudyTerms, files: Mapping[str, bytes]) -> list[str]:
-    """The top-level modules, other than its own, that a study's code, its adapters and its terms need."""
+def needed_modules(terms: StudyTerms, files: Mapping[str, bytes], *, optional: bool = True) -> list[str]:
+    """The top-level modules, other than its own, that a study's code, its adapters and its terms need.
+    `optional`: also those that are imported in a `try` statement."""
     classes = [terms.entrypoint, *(str(getattr(each, "entrypoint", None) or "") for each in terms.analyses or ())]
     names = {each.partition(":")[0] for each in classes if each}
-    names.update(name for path, content in files.items() if path.endswith(".py") for name in _imported(content))
+    sources = (content for path, content in files.items() if path.endswith(".py"))
+    names.update(name for source in sources for name in _imported(source, optional=optional))
     for name in sorted(names):
         names.update(_of_adapter(name))
     names.update(TABLES if terms.table else (), CKKS if terms.scheme is Scheme.CKKS else ())
@@ -180,14 +182,16 @@ def _of_adapter(name: str) -> Iterator[str]:
                     yield from _of_adapter(imported)
 
 
-def _imported(source: bytes, *, at_once: bool = False) -> Iterator[str]:
+def _imported(source: bytes, *, at_once: bool = False, optional: bool = True) -> Iterator[str]:
     try:
         # The text of a warning would bring the code to the terminal without being escaped.
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(source)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return
-    for node in tree.body if at_once else ast.walk(tree):
+    attempts = () if optional else (node for node in ast.walk(tree) if isinstance(node, ast.Try) and node.handlers)
+    tried = {node for attempt in attempts for node in attempt.body}
+    for node in tree.body if at_once else (node for node in ast.walk(tree) if node not in tried):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module and not node.level:

@@ -198,7 +198,7 @@ class Service:
         if not running.learner.is_stopping or ending.state is State.ENDED or ending.has_told:
             self._ended(study, running.work, ending)
         elif running.work is Work.LEARN:
-            self._report(study, _without_learner(self._study(key)))
+            self._report(study, State.UNREACHABLE if running.learner.is_cut_off else State.APPROVED)
         with suppress(OfferError, OSError):  # The next step tries again, and says why it cannot.
             self._save(key)
 

@@ -34,6 +34,7 @@ _NUMBER = re.compile(r"[-+]?[\d.,:/-]*\d(e[-+]?\d+)?", re.IGNORECASE)
 _NOT_A_ROW = re.compile(r"(#|--|//|;|\[\w[^,]*\]$|\{[{%#]|[\w.\"'\[\]-]+ *([<>~!=]?=|[<>]|:( |$)))")
 """Comments, sections, templates, assignments and requirements."""
 
+_SQL_CODE = re.compile(r"\w\(|[=<>]|\b(AS|WHEN|AND|OR|IN)\b")
 _SQL_ROWS = re.compile(r"\bINSERT\b[^;]{0,2000}?\bVALUES\s*\(\s*(NULL|N?['\"]|[-+.\d])|\bFROM\s+stdin\b", re.IGNORECASE)
 
 
@@ -105,6 +106,8 @@ def _width(line: str, separator: str, is_query: bool) -> int:
     try:
         cells = line.split() if separator == " " else next(csv.reader([line], delimiter=separator))
     except csv.Error:
+        return 0
+    if is_query and _SQL_CODE.search(line):
         return 0
     has_number = any(_NUMBER.fullmatch(cell.strip(" ()\"'")) for cell in cells)
     is_row = sum(bool(cell.strip()) for cell in cells) >= 2 and (has_number or not (is_query or separator == " "))

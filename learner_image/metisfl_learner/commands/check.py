@@ -9,14 +9,23 @@ import click
 
 from metisfl.cli.extras import require
 from metisfl.cli.parameters import parameters_option
+from metisfl.host.extras import TABLES
 
 
 @click.command(short_help="Try out a learner with one batch.")
 @click.argument("target", metavar="FILE|MODULE:CLASS")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
+@click.option(
+    "--sites",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="Run nothing, and say which sites would refuse the study. DIR has their files from `metisfl site describe`.",
+)
 @parameters_option
 @click.pass_context
-def check(context: click.Context, target: str, learner: str | None, parameters: dict[str, str]) -> None:
+def check(
+    context: click.Context, target: str, learner: str | None, sites: Path | None, parameters: dict[str, str]
+) -> None:
     """Train a learner on one batch, evaluate it, and show what is sent.
 
     The learner is one of a Federation FILE, or a Python class in the current folder, which then gets all of the data.
@@ -27,16 +36,21 @@ def check(context: click.Context, target: str, learner: str | None, parameters: 
     \b
     Exit status:
       0  the learner works
-      1  its code failed
+      1  its code failed; with --sites, a site would refuse or is not described
       2  invalid options, or an invalid file
 
     \b
     Examples:
       metisfl check federation.yaml
       metisfl check federation.yaml --learner hospital-b-0
+      metisfl check federation.yaml --sites sites/
       metisfl check my_learner:MyLearner -p data=train.csv
     """
     require("learner", "threadpoolctl")
+    if sites is not None:
+        if learner or parameters:
+            raise click.UsageError("--sites compares the file as it is; omit --learner and -p")
+        context.exit(_compare_with_sites(Path(target), sites))
     from metisfl.extensions.loading import ExtensionError
     from metisfl_learner.commands import trial_analyses, trial_report
     from metisfl_learner.commands.learners import chosen_learner, failures_shown, federation_of, read_federation
@@ -60,3 +74,25 @@ def check(context: click.Context, target: str, learner: str | None, parameters: 
                 click.echo(line)
         except (ExtensionError, trial_analyses.AnalysesFailedError) as error:
             raise click.ClickException(str(error)) from error
+
+
+def _compare_with_sites(file: Path, sites: Path) -> int:
+    require("cluster", "packaging", "pathspec")
+    from metisfl.local.definition import Definition, DefinitionError
+    from metisfl.offers import OfferError
+    from metisfl.offers.summary import escaped
+    from metisfl.submission import SubmissionError
+    from metisfl_learner.commands import trial_sites
+
+    try:
+        definition = Definition.read(file)
+        if definition.federation.spec.table is not None:
+            require("tables", *TABLES)
+        found = trial_sites.verdicts(definition, sites)
+    except DefinitionError as error:
+        raise click.UsageError(str(error)) from error
+    except (OfferError, SubmissionError, OSError) as error:
+        raise click.UsageError(escaped(str(error))) from error
+    for line in trial_sites.lines(found, sites):
+        click.echo(escaped(line))
+    return int(any(each is None or each.refusals for each in found.values()))

@@ -22,6 +22,9 @@ from tests.waiting import eventually
 BEGUN = 2 * STORED_ROUNDS + 1
 """The trainings of `finished` and `halfway`."""
 
+UNSERVED = STATES | {"halfway": "approved"}
+"""The fourth release said `running`, although its service had been killed."""
+
 
 @pytest.fixture
 def machine(tmp_path):
@@ -39,10 +42,13 @@ def used(machine):
 
 
 def test_each_study_has_its_state_its_ledger_and_its_share_of_the_record(machine, said):
-    assert machine.states() == STATES
+    assert machine.states() == UNSERVED
     for study, entries in said["entries"].items():
         assert_contains(machine.entries(f"{SITE}/studies/{study}/state"), entries)
     assert used(machine) == BEGUN
+    report = machine.site("report")
+    for study, decision in (("finished", "approved"), ("postponed", "approved"), ("unwanted", "declined")):
+        assert report.count(f"{study} ({said['digests'][study]}) {decision}, who: not recorded") == 1
 
 
 def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(machine, said):
@@ -51,7 +57,7 @@ def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(ma
     for study in ("unread", "unwanted"):
         machine.site("approve", study, said["digests"][study])
     machine.site("resume", "postponed")
-    assert machine.states() == STATES | dict.fromkeys(["unread", "unwanted", "postponed"], "approved")
+    assert machine.states() == UNSERVED | dict.fromkeys(["unread", "unwanted", "postponed"], "approved")
 
 
 @pytest.mark.parametrize("upgraded", [True, False], ids=["upgraded site", "site of the fourth release"])

@@ -1,0 +1,144 @@
+"""What an author learns before offering a study: from the sites' descriptions, and from invented rows."""
+
+import json
+import random
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+import yaml
+from safetensors import safe_open
+from safetensors.numpy import save_file
+
+from metisfl.local.inputs import mock
+from metisfl.offers import review
+from metisfl.sites.policy import PolicySpec
+from metisfl.spec import SpecError, parse_federation
+from metisfl_learner.commands.site_columns import described, size_of
+from metisfl_learner.commands.site_table import problems
+from metisfl_learner.tables.errors import TableError
+from tests.unit.offers.staged import SITE
+
+STAGE = {"name": "stage", "type": "Category", "values": ["I", "II"]}
+ODDS = {"name": "odds", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age", "stage"]}
+STUDY = {
+    "learner": {"dataset": "values"},
+    "table": {"columns": [{"name": "age"}, STAGE, {"name": "ill"}]},
+    "analyses": [ODDS],
+}
+
+
+def write_table(file):
+    """Ten rows have the ward `rare`, and the twelve of the ward `alone` belong to one person."""
+    wards = ["rare"] * 10 + ["alone"] * 12 + ["north"] * 101
+    rows = (
+        f"p{n * (ward != 'alone')},{37.125 + n},{'I' * (1 + n % 2)},{n % 3 % 2},{ward},2020-01-{10 + n % 9}"
+        for n, ward in enumerate(wards)
+    )
+    file.write_text("\n".join(["patient,age,stage,ill,ward,seen", *rows]))
+    return {"data": str(file)}
+
+
+def test_a_description_has_only_what_many_persons_share_and_the_policy_allows(tmp_path):
+    parameters = write_table(tmp_path / "table.csv")
+
+    def columns(**policy):
+        found = described(parameters, PolicySpec.model_validate(policy))
+        assert found["rows"] == {"atLeast": 100, "below": 200}
+        return {each["name"]: each.get("values", each["type"]) for each in found["columns"]}
+
+    known = {"patient": "Other", "age": "Number", "stage": ["I", "II"], "ill": ["0", "1"], "seen": "Other"}
+    assert columns() == known | {"ward": ["alone", "north"]}
+    assert columns(table={"person": "patient", "columns": ["Ward"]}) == {"patient": "Other", "ward": ["north"]}
+    assert columns(table={"minCount": 13})["ward"] == ["north"]
+    for policy in ({"sendStatistics": False}, {"differentialPrivacy": {"maxEpsilon": "1"}}):
+        assert columns(**policy)["ward"] == "Category"
+    assert [size_of(rows)["atLeast"] for rows in (3, 49, 99, 1999)] == [0, 0, 50, 1000]
+    (tmp_path / "table.csv").write_text("Lovelace,36,f\n" + "Smith,50,m\n" * 20)
+    with pytest.raises(TableError):
+        described(parameters, PolicySpec())
+
+
+def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
+    stage = staged()
+    parameters = write_table(stage.root / "table.csv") | {"login": "hunter2"}
+    policy = {"analyses": ["Glm"], "maxTrainings": 0}
+    stage.edit(SITE, lambda spec: spec["datasets"]["values"].update(parameters=parameters, policy=policy))
+    monkeypatch.setattr(
+        review,
+        "ask_learner",
+        lambda _, ask, __: described(ask["parameters"], PolicySpec.model_validate_json(ask["policy"])),
+    )
+    stage.command("describe")
+    card = Path(shutil.copy(stage.folder.root / f"{SITE}.description.yaml", stage.root / "cards")).read_text()
+    assert not [secret for secret in ("hunter2", str(stage.root), "rare\n", "37.125") if secret in card]
+
+    def check(status, **spec):
+        (stage.project / "study.yaml").write_text(yaml.safe_dump(stage.federation("study", **spec)))
+        return stage.metisfl("check", "study.yaml", "--sites", stage.root / "cards", status=status)
+
+    assert check(0, **STUDY).startswith("site-a: no conflict found\nDescriptions")
+    columns = [{"name": "years"}, STAGE | {"values": ["I", "III"]}, {"name": "ward"}]
+    printed = check(1, **STUDY | {"table": {"columns": columns}, "analyses": [{"name": "all", "type": "Table"}]})
+    for expected in (
+        "policy analyses: Table",
+        "no column 'years'",
+        "not declared: 'II'",
+        "'ward' is declared as a number",
+    ):
+        assert expected in printed
+    (stage.project / "more.py").write_text("import absent\ntry:\n    import optional\nexcept ImportError:\n    pass\n")
+    (stage.project / "requirements.txt").write_text("numpy<1\n")
+    stage.names = [SITE, "site-b"]
+    printed = check(1)
+    for expected in ("maxTrainings: nothing is left", "lacks module absent", "lacks numpy<1 (", "site-b: not known"):
+        assert expected in printed
+    assert "optional" not in printed
+
+
+def federation(**spec):
+    groups = [{"name": "a", "external": True, "maxLearners": 5, "parameters": {"data": "real.csv", "table.sheet": "x"}}]
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "study"}}
+    return parse_federation({**head, "spec": {"learnerGroups": groups, **spec}})
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_learners_accept_the_invented_rows_of_any_table(seed, tmp_path):
+    chance, columns = random.Random(seed), [{"name": "age"}, STAGE, {"name": "ill"}]
+    for number in range(6):
+        low = chance.choice([-1000, -1, 0, 5, 10**6])
+        bounds = [("min", str(low)), ("max", f"{low + chance.choice([0.001, 1, 300]):f}")]
+        values = chance.sample(["a, b", 'say "x"', "NA", "01", "1.5", "größer", "<=50K", "no"], chance.randint(1, 8))
+        kind = chance.choice(
+            [dict(chance.sample(bounds, chance.randint(0, 2))), {"type": "Category", "values": values}]
+        )
+        columns.append({"name": f"column; {number}", **kind})
+    table = {"columns": columns} | ({"person": "patient"} if seed % 2 else {})
+    mocked = mock.mocked(federation(**STUDY | {"table": table}), tmp_path)
+    mock.write_tables(mocked, tmp_path)
+    assert problems(mocked.spec.table, mocked.spec.learner_groups[0].parameters, clips=False) == []
+    assert set(mock.invented(mocked.spec, seed)["ill"]) == {0, 1}
+
+
+def test_a_mock_run_reaches_no_site_and_no_place_for_real_results(tmp_path):
+    real = federation(
+        **STUDY, output={"url": "s3://real/results"}, privacy={"secureAggregation": {"minContributors": 3}}
+    )
+    mocked = mock.mocked(real, tmp_path)
+    (group,) = mocked.spec.learner_groups
+    assert (group.pods, group.parameters) == (3, {"data": str(tmp_path / "mock-data" / "a.csv")})
+    assert (mocked.metadata.name, mocked.spec.analyses[0].name, mocked.spec.output) == ("mock-study", "mock-odds", None)
+    assert (mock.is_mock(mocked), mock.is_mock(real)) == (True, False)
+    with pytest.raises(SpecError, match="invents rows"):
+        mock.mocked(federation(learner={"entrypoint": "a:B"}), tmp_path)
+
+
+def test_a_marked_model_keeps_its_tensors_and_metadata(tmp_path):
+    tensors = {"w": np.arange(6, dtype=np.float32).reshape(2, 3), "n": np.array([7], np.int64)}
+    save_file(tensors, file := tmp_path / "model.safetensors", {"own": json.dumps([1])})
+    mock.mark_model(file)
+    with safe_open(file, "numpy") as opened:
+        assert opened.metadata() == {"own": "[1]", mock.MARK: mock.NOTICE}
+        for name, tensor in tensors.items():
+            np.testing.assert_array_equal(opened.get_tensor(name), tensor, strict=True)
