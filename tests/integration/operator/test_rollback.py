@@ -15,7 +15,12 @@ from metisfl_operator.resources.rollback import FIELDS_ANNOTATION
 from tests.integration.operator.conftest import CRDS, Server
 from tests.integration.operator.test_ownership import orphan
 from tests.integration.operator.world import FEDERATION, World
-from tests.integration.released.conftest import first_release, second_release, third_release  # noqa: F401 - fixtures
+from tests.integration.released.conftest import (  # noqa: F401 - fixtures
+    first_release,
+    fourth_release,
+    second_release,
+    third_release,
+)
 from tests.integration.released.release import Release
 from tests.waiting import eventually
 
@@ -110,6 +115,25 @@ def test_a_released_operator_leaves_protected_federations_alone(
     assert pruned == (which != "third_release")
     assert what_runs(world) == before
     assert "controller:old" in str(space.get("statefulsets", "plain-controller")["spec"])
+
+
+def test_the_operator_of_the_fourth_release_keeps_the_protection_of_federations_that_it_knows(
+    world: World,
+    fourth_release: Release,  # noqa: F811
+) -> None:
+    world.federate(**NOISE)
+    world.reconcile()
+    space, replicas = world.space, world.replicas()
+
+    def privacy() -> Any:
+        return yaml.safe_load(space.get("configmaps", "demo-controller")["data"]["federation.json"])["spec"]["privacy"]
+
+    before = privacy()["differentialPrivacy"]
+    with definition_of(fourth_release, space.server):
+        fourth_release.run(RECONCILE, str(fourth_release.folder), str(space.server.kubeconfig), space.name, "demo")
+    assert "controller:old" in str(space.get("statefulsets", "demo-controller")["spec"])
+    assert world.replicas() == replicas
+    assert {"epsilon": "3"}.items() <= privacy()["differentialPrivacy"].items() <= before.items()
 
 
 def test_a_released_operator_does_not_take_unit_person_for_unit_example(
