@@ -20,7 +20,8 @@ SITE: dict[str, Any] = {
     "security": {"tls": {"mode": "Disabled"}},
     "training": {"epochs": 1, "batchSize": 64},
 }
-IDLE_SECONDS = 2.5
+IDLE_SECONDS = 6.5
+"""More than three seconds longer than the interval of heartbeats, so that a pause does not cut a learner."""
 
 
 @asynccontextmanager
@@ -53,7 +54,7 @@ async def test_sites_join_through_a_proxy_and_stay_while_nothing_happens(
     served: Callable[..., Any], tmp_path: Path
 ) -> None:
     spec = {**SITE, "selection": {"minLearners": 2}, "termination": {"maxRounds": 2}}
-    async with served(lease_seconds=4, **spec) as table, proxying(IDLE_SECONDS) as proxy:
+    async with served(lease_seconds=9, **spec) as table, proxying(IDLE_SECONDS) as proxy:
         host, _, port = proxy.url.removeprefix("http://").rpartition(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         writer.write(f"CONNECT {table.grpc} HTTP/1.1\r\n\r\n".encode())

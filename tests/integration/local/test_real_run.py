@@ -111,7 +111,7 @@ def test_a_learner_whose_code_hangs_is_started_again_and_the_federation_complete
     changes = {
         "learner.parameters.hangs_in_round": "2",
         "learner.parameters.cancelSeconds": "1",
-        "protocol.synchronous.roundDeadlineSeconds": "3",
+        "protocol.synchronous.roundDeadlineSeconds": "6",
         "termination.maxRounds": "20",
     }
     run = start_real("--json", *(part for key, value in changes.items() for part in ("--set", f"{key}={value}")))

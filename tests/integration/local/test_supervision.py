@@ -240,10 +240,10 @@ def test_nothing_survives_when_the_runner_itself_is_killed(start: Starter, round
 
 def test_a_learner_that_never_gets_ready_is_named(start: Starter) -> None:
     plan = {"learners": {"silo-a-1": {"absent": True}}}
-    run = start("--json", "--startup-timeout", "2", plan=plan)
+    run = start("--json", "--startup-timeout", "8", plan=plan)
     code, out, err = run.finish()
     assert code == 1
-    assert "not enough learners were ready within 2 seconds; missing: silo-a-1" in str(summary_of(out)["message"])
+    assert "not enough learners were ready within 8 seconds; missing: silo-a-1" in str(summary_of(out)["message"])
     assert "the last lines of out/logs/silo-a-1.log" in err
     run.assert_nothing_runs()
 

@@ -26,6 +26,14 @@ import yaml
 MODEL = b"weights" * 1000
 
 
+def exists(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
 class Federation:
     """Commits a round every `round_seconds` while all learners are there; survives a restart by its state file."""
 
@@ -38,13 +46,13 @@ class Federation:
         self.desired = sum(group["replicas"] for group in document["spec"]["learnerGroups"])
         self.max_rounds = document["spec"]["termination"]["maxRounds"]
         self.rounds: list[dict[str, Any]] = json.loads(self.file.read_text()) if self.file.exists() else []
-        self.seen: dict[str, float] = {}
+        self.pids: dict[str, int] = {}
         with sqlite3.connect(state_dir / "history.sqlite") as history:
             history.execute("create table if not exists starts (uid text)")
             history.execute("insert into starts values (?)", [os.environ["METISFL_FEDERATION_UID"]])
 
     def present(self) -> list[str]:
-        return [name for name, when in self.seen.items() if time.monotonic() - when < 0.5]
+        return [name for name, pid in list(self.pids.items()) if exists(pid)]
 
     def advance(self) -> None:
         if len(self.present()) < self.desired or self.state() in ("Complete", "Failed"):
@@ -101,7 +109,8 @@ class Federation:
 
     def answer(self, path: str) -> Any:
         if path.startswith("/join/"):
-            self.seen[path.removeprefix("/join/")] = time.monotonic()
+            name, pid = path.removeprefix("/join/").split("/")
+            self.pids[name] = int(pid)
             return {"rounds": len(self.rounds), "over": self.state() in ("Complete", "Failed")}
         path, _, query = path.partition("?")
         asked = {name: int(values[0]) for name, values in parse_qs(query).items()}

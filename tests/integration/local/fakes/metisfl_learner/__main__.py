@@ -24,8 +24,9 @@ def note_pid(state_dir: Path, name: str, pid: int) -> None:
 
 
 def report(name: str) -> dict[str, Any]:
+    url = f"http://{os.environ['METISFL_CONTROLLER']}/join/{name}/{os.getpid()}"
     try:
-        with urllib.request.urlopen(f"http://{os.environ['METISFL_CONTROLLER']}/join/{name}", timeout=2) as response:
+        with urllib.request.urlopen(url, timeout=2) as response:
             answer: dict[str, Any] = json.load(response)
     except OSError:
         return {"rounds": 0, "over": False}
