@@ -5,8 +5,6 @@ Every other warning stays in the site's log, including one that is added later.
 """
 
 _FROM_CODE_OR_SETTINGS = {
-    "AccuracyLeftOut",
-    "AmbiguousClassAxis",
     "AttestationsNotPassed",
     "BaselineWithheld",
     "BatchNormFrozen",
@@ -63,3 +61,25 @@ _FROM_WHAT_IS_SENT_ANYWAY = {
 }
 
 HARMLESS = frozenset(_FROM_CODE_OR_SETTINGS | _FROM_MACHINE_OR_FILES | _FROM_WHAT_IS_SENT_ANYWAY)
+
+ABOUT_VALUES = frozenset(
+    {
+        "AccuracyLeftOut",
+        "AmbiguousClassAxis",
+        "ClassesBalancedLocally",
+        "ColumnConstant",
+        "ExamplesOneAtATime",
+        "FrozenTensorChanged",
+        "IntegersRounded",
+        "LocalBaselineFailed",
+        "LossInMicroBatches",
+        "RowsDropped",
+        "ScalerDoesNotFit",
+        "SiteDifferencesIgnored",
+        "UnlabelledTestSplit",
+        "ValuesBeyondBounds",
+        "ValuesMissing",
+        "ValuesTakenAsMissing",
+    }
+)
+"""The other built-in warnings of a learner. The values or lengths of examples decide whether they occur."""

@@ -14,7 +14,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.status import ConditionType
 from metisfl.wire.limits import WARNING_REASON
-from metisfl_learner.harmless_warnings import HARMLESS
+from metisfl_learner.harmless_warnings import ABOUT_VALUES, HARMLESS
 from metisfl_operator.reconcile.reasons import Reason
 
 ROOT = Path(__file__).parents[2]
@@ -83,22 +83,6 @@ def test_the_table_has_exactly_the_reasons_that_are_warned_with() -> None:
     assert used == set(WarningReason), "each reason needs a row in metisfl/api/warnings.py, and each row a use"
 
 
-ABOUT_VALUES = {
-    "ClassesBalancedLocally",
-    "ColumnConstant",
-    "ExamplesOneAtATime",
-    "FrozenTensorChanged",
-    "IntegersRounded",
-    "LocalBaselineFailed",
-    "LossInMicroBatches",
-    "RowsDropped",
-    "ScalerDoesNotFit",
-    "SiteDifferencesIgnored",
-    "UnlabelledTestSplit",
-    "ValuesBeyondBounds",
-    "ValuesMissing",
-    "ValuesTakenAsMissing",
-}
 NEVER_WITHHELD = {"AdapterNotChecked", "ExportNeedsCode", "ExportNotChecked", "TooManyWarnings"}
 """An export has no federation, and only warnings that are sent count as too many."""
 

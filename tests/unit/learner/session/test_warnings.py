@@ -60,3 +60,27 @@ def test_the_aggregator_of_a_private_study_passes_on_what_its_group_reports():
     pending = PendingWarnings(private_study=True)
     forward_warnings([WarningDocument(reason="LearnerLost", learner="a-0", message="")], pending)
     assert sent_reasons(pending) == ["LearnerLost"]
+
+
+def test_warnings_that_the_labels_or_the_length_of_one_example_can_cause_stay_at_a_private_site():
+    pending = PendingWarnings(private_study=True)
+    for reason in ("AccuracyLeftOut", "AmbiguousClassAxis"):
+        pending.add(reason, "text")
+    assert sent_reasons(pending) == []
+
+
+@pytest.mark.parametrize(
+    ("private_study", "outdated", "sent"),
+    [
+        (True, False, ["GpuNotUsed", "OwnReason"]),
+        (True, True, ["GroupOutdated", "GpuNotUsed"]),
+        (False, True, ["GroupOutdated", "RowsDropped", "SiteDifferencesIgnored", "GpuNotUsed", "OwnReason"]),
+    ],
+)
+def test_a_private_aggregator_withholds_what_its_group_reported_on_other_terms(private_study, outdated, sent):
+    pending = PendingWarnings(private_study=private_study)
+    if outdated:
+        pending.add("GroupOutdated", "text")
+    reasons = ("RowsDropped", "SiteDifferencesIgnored", "GpuNotUsed", "OwnReason")
+    forward_warnings([WarningDocument(reason=reason, learner="a-0", message="text") for reason in reasons], pending)
+    assert sent_reasons(pending) == sent
