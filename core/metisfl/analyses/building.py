@@ -39,7 +39,8 @@ def build_analysis(spec: AnalysisSpec, table: TableSpec, *, masked: bool, compon
     if spec.entrypoint is None:
         return _BUILT_IN[spec.type](spec, table, masked)
     kind: ClassKind[Analysis] = ClassKind(Analysis, "metisfl.extensions.Analysis", "custom analysis", component)
-    return kind.load(spec.entrypoint)(spec, table, masked)
+    # The user's code may change the lists in the table, which `read_table` shares with every later reader.
+    return kind.load(spec.entrypoint)(spec, table.model_copy(deep=True), masked)
 
 
 def document_of(result: Result) -> AnalysisResult:

@@ -7,7 +7,7 @@ from metisfl.analyses.building import build_analysis, document_of
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions import Analysis, AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
-from metisfl.spec.table import TableSpec
+from metisfl.spec.table import TableSpec, read_table
 from tests.unit.analyses.in_memory import patients, run
 
 TABLE = TableSpec(
@@ -74,3 +74,18 @@ def test_results_are_read_back_from_their_json():
 def test_a_result_that_is_not_a_plain_dictionary_is_refused(result):
     with pytest.raises(TypeError, match="dictionar"):
         document_of(result)
+
+
+class DropsReference(Analysis):
+    def first(self):
+        self.table.columns[0].values.pop(0)
+        return Question(terms=len(self.table.columns[0].values))
+
+    contribute = step = None
+
+
+def test_a_custom_analysis_cannot_change_the_table_of_later_readers():
+    text = '{"columns": [{"name": "arm", "values": ["a", "b", "c"]}]}'
+    spec = AnalysisSpec(name="it", type="Custom", entrypoint=f"{__name__}:DropsReference", columns=["arm"])
+    terms = [build_analysis(spec, read_table(text), masked=True).first()["terms"] for _ in range(2)]
+    assert (terms, read_table(text).columns[0].values) == ([2, 2], ["a", "b", "c"])
