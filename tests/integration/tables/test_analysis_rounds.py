@@ -388,3 +388,13 @@ async def test_a_policy_binds_the_parameters_of_a_custom_analysis(tmp_path):
 def gate_with(**fields):
     # The site's own parameter of the same name does not reach the analysis.
     return Gate(Rules(PolicySpec.model_validate(fields), {"oldest": "120"}))
+
+
+@pytest.mark.slow
+async def test_a_failure_says_how_many_sites_and_analyses_it_does_not_name(tmp_path):
+    spec = study(*(spread("dose", name, **{"raise": ""}) for name in "abcd"))
+    async with federation_of(tmp_path, 6, spec) as (start, api):
+        await asyncio.gather(*(start(number, frame(0, 50 + number)) for number in range(6)))
+        message = (await get(api, "federation"))["message"]
+    assert "; and 1 more (tried" in message
+    assert message.endswith("; and 1 more without a result")

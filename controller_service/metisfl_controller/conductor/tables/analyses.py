@@ -19,7 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
-from metisfl.text import listed, plural
+from metisfl.text import listed, plural, shortened
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
@@ -100,7 +100,8 @@ class Analyses(SumsHost[Asked]):
         self._warn_of_problems()
         await self._committed.save_warnings()
         if failures:
-            self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, "; ".join(failures[:3])))
+            message = "; ".join(shortened(failures, 3, " without a result"))
+            self._connections.handle(m.Concluded(False, RunReason.ANALYSIS_FAILED, message))
         else:
             count, learners = len(self._entries), plural(len(self.rounds.sums[_CENSUS].contributors), "learner")
             message = f"{count} {'analysis' if count == 1 else 'analyses'} of the tables of {learners}"

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from time import monotonic
 
 from metisfl.logs import ContextLogger
+from metisfl.text import shortened
 from metisfl.wire.sums import Shape, SumError, Summands
 from metisfl_controller.conductor.tables.sums.attempt import ClearAttempt, MaskedAttempt
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
@@ -74,8 +75,8 @@ class SumRounds:
             try:
                 return await self._complete(attempt, question, quorum, patient=number <= PATIENT_ATTEMPTS)
             except ValueError as error:
-                problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems)[:5])
-                why = "; ".join([str(error), *problems])
+                problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems))
+                why = "; ".join([str(error), *shortened(problems, 5)])
                 self.log.warning("attempt %d at a sum has failed: %s", number, why)
         raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
