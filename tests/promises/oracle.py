@@ -39,8 +39,8 @@ FIELDS = {
     "UploadRequest": "header finish chunk attached",
     "UploadHeader": "leaseId taskId kind baseVersion sections report unsent granted",
     "TrainingReport": "examples batches epochs seconds metrics undefinedMetrics metricsForMeans usedExamples "
-    "evaluation privacy",
-    "SumMessage": "leaseId taskId values masking failure warnings",
+    "evaluation privacy attestation",
+    "SumMessage": "leaseId taskId values masking failure warnings attestation",
     "LeaveRequest": "leaseId error reason",
 }
 """What a site can send, as far as the promises below take it into account. Before you add a field, decide which of them
@@ -406,6 +406,13 @@ def _values_are_masked_among_enough_learners(least, starts):
             assert min((sent.question.get("contributors") or {"": 0}).values()) >= least, sent.question
     for _, sent in _each(starts, "masking"):
         assert "opened" not in sent.fields or sent.request.roster["contributors"] >= least
+
+
+@promise("secureAggregation.requireAttestations")
+def _nothing_is_contributed_without_attestations(_, starts):
+    """Neither the site nor the scripted learners have identity keys. test_identity_promises.py has those that do."""
+    assert not _updates(starts) + _each(starts, "statistics", "sums", "masking")
+    return any("requireAttestations" in sent.text for _, sent in _each(starts, "leave"))
 
 
 @promise("differentialPrivacy.maxEpsilon")

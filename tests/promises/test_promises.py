@@ -4,6 +4,7 @@ import gc
 import subprocess
 import sys
 import typing
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -19,6 +20,7 @@ from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
 from tests.promises.row_sets import draw_row_sets
 from tests.promises.run import run
 
+ATTESTATIONS = "secureAggregation.requireAttestations"
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -58,6 +60,16 @@ async def check_seeds(seeds, folder, draw=draw):
     return reached, stories
 
 
+def draw_attestations(seed):
+    required = {"secureAggregation": {"requireAttestations": True}}
+    return [replace(start, policy=required) for start in draw(seed)]
+
+
+async def test_a_site_that_requires_attestations_contributes_nothing_without_them(tmp_path):
+    reached, _ = await check_seeds([28], tmp_path, draw_attestations)
+    assert reached == {ATTESTATIONS}
+
+
 @pytest.mark.timeout(600)
 async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     reached, stories = await check_seeds(QUICK, tmp_path)
@@ -65,7 +77,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert {field.partition(".")[0] for field in reached_by_analyses} == set(POLICY_OF_ANALYSES)
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
     reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
-    assert reached | reached_by_analyses == set(oracle.PROMISES)
+    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS}
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
     starts = [start for story in sending for start in story]
