@@ -63,7 +63,8 @@ class Comparison:
     @classmethod
     def of(cls, terms: Terms, *, is_required: bool = False) -> Comparison:
         noise = terms.differential_privacy or pb.DifferentialPrivacy()
-        common = [terms.table, terms.analyses, terms.stable_split, noise.epsilon, noise.delta, noise.clip_norm]
+        # Not `stable_split`: a site that began with release 0.2 keeps its own.
+        common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
         common += [noise.noise_multiplier, noise.persons]
         # A learner that joins during the sums may know statistics that the others do not have yet.
         scaled = [*common, terms.statistics, terms.preparation]

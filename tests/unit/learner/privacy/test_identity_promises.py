@@ -191,6 +191,12 @@ async def test_all_answer_if_they_were_told_the_same(story):
     assert controller.warnings == set()
 
 
+@pytest.mark.parametrize("story", [Story(), SUM])
+async def test_all_answer_if_one_site_keeps_the_split_of_an_earlier_release(story):
+    stories = [replace(story, joined={"table": "{}", "stable_split": at > 0}) for at in range(4)]
+    assert (await Controller(stories).collect()).answering(range(4)) == {0, 1, 2, 3}
+
+
 @pytest.mark.parametrize("name", OTHER_TRAININGS | OTHER_SUMS)
 async def test_nobody_answers_if_one_contributor_was_told_something_else(name):
     usual, other = (SUM, OTHER_SUMS[name]) if name in OTHER_SUMS else (Story(), OTHER_TRAININGS[name])
