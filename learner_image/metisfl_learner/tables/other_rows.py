@@ -41,14 +41,21 @@ def without_notes(sheet: Sheet, values: Sequence[str], log: Callable[[str], None
     return replace(sheet, columns=[cells.slice(0, kept) for cells in sheet.columns], rows=sheet.rows[:kept])
 
 
+def refuse_dashes(sheet: Sheet, values: Sequence[str]) -> None:
+    """Raises TableError if the first row has only dashes and empty cells, unless a dash is one of the `values`."""
+    filled = {cell.strip() for cell in sheet.row(0)} - {""}
+    if len(sheet.columns) > 2 and filled and filled.isdisjoint(values) and not "".join(filled).strip("-–—=:"):
+        raise TableError(f"row {sheet.rows[0]} has only dashes, as a line or a row of units has; remove it")
+
+
 def refuse_words(sheet: Sheet, index: int, numbers: Sequence[int], options: FileOptions) -> None:
     """Raises TableError if the row repeats the headings, or is the first and has words in the columns of `numbers`."""
     row = sheet.row(index)
     same = sum(bool(a) and comparable(a) == comparable(b) for a, b in zip(row, sheet.headings, strict=True))
     if 2 * same > width(sheet.headings):
         raise TableError(f"row {sheet.rows[index]} repeats the headings; remove it")
-    if index == 0 and len(row) > 2 and all(cell and not cell.strip("-–—=:") for cell in row):
-        raise TableError(f"row {sheet.rows[0]} has only dashes, as a line or a row of units has; remove it")
+    if index == 0 and all(row):
+        refuse_dashes(sheet, ())
     cells = [row[at] for at in numbers]
     markers = {*MISSING_NUMBERS, *map(str.lower, options.missing)}
     words = [cell for cell in cells if cell.lower() not in markers and not cell[0].isdigit()]

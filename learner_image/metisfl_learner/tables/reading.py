@@ -24,7 +24,7 @@ from metisfl_learner.tables.headings import positions_of
 from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import Notation, decimal_mark, legible_numbers, to_numbers
 from metisfl_learner.tables.options import PREFIX, ColumnOptions, FileOptions, column_key
-from metisfl_learner.tables.other_rows import refuse_summaries, refuse_words, without_notes
+from metisfl_learner.tables.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
 
 
 @dataclass(frozen=True)
@@ -127,6 +127,7 @@ def examples_of(source: Any, request: Request, values: Sequence[str]) -> Sheet:
     sheet = open_sheet(source, request)
     if not len(sheet.rows):
         raise TableError("there are no rows below its headings")
+    refuse_dashes(sheet, [*values, *(text for own in request.options.columns.values() for text in own.values)])
     return without_notes(sheet, values, request.log)
 
 

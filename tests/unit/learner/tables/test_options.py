@@ -160,6 +160,7 @@ def check_policy(parameters, own=None, /, **policy):
         ({"table.names": "hiv|age"}, {}),
         ({"table.missing.hiv": "0"}, {}),
         ({"table.values.age": "1->2"}, {}),
+        ({"table.labels.age": "ignore"}, {}),
         ({"table.sheet": "Results"}, {"table.names": "age|hiv"}),
         ({"table.separator": ","}, {"table.names": "age|hiv"}),
     ],
@@ -186,6 +187,18 @@ def test_a_federation_cannot_drop_rows_or_values_under_a_policy(option):
 
 def test_a_federation_may_set_harmless_options_under_a_policy():
     check_policy({"table.limit": "8", "table.summaries": "none", "table.evaluateOn": "all"}, {})
+
+
+@pytest.mark.parametrize("units", [",-,-", "-,-,-", "-,,", " ,–,"])
+def test_dashes_below_the_headings_are_no_row_of_missing_values(units, tmp_path):
+    with pytest.raises(TableError, match="row 2 has only dashes"):
+        read(text_file(tmp_path, f"a,b,c\n{units}\n1,2,3\n"), ["a", "b", "c"])
+
+
+@pytest.mark.parametrize(("values", "own"), [(("-", "+"), {}), (("no", "+"), {"table.values.c": "- ->no"})])
+def test_a_dash_can_be_a_value_in_the_first_row(values, own, tmp_path):
+    path = text_file(tmp_path, "a,b,c\n,-,-\n1,2,+\n")
+    assert read(path, ["b", category("c", *values)], own) == {"b": [None, 2], "c": list(values)}
 
 
 def test_the_person_can_have_another_heading(tmp_path):
