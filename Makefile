@@ -10,7 +10,8 @@ FLOWER := $(VENV)/flower
 # MLflow's server and TensorBoard, for tests only.
 TRACKING := $(VENV)/tracking
 PYTEST := $(BIN)/python -m pytest
-# Tests often wait for processes or pods, so three run at a time. tests/ordering.py starts the long ones first.
+# Tests often wait for processes, so three run at a time. tests/ordering.py starts the long ones first. Cluster tests
+# share one operator and run one at a time.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 # `make test` runs these. The last lines have one real run of each kind: from the command line, from Python, with an
 # external site, and with masks, aggregators and a restart.
@@ -146,8 +147,7 @@ browser: $(READY) ## The report in a real browser
 	$(BIN)/python -m pytest -m "not slow" tests/browser
 
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
-	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow and not alone" tests/cluster
-	$(PYTEST) -m "not slow and alone" tests/cluster
+	$(BIN)/python -m pytest -m "not slow" tests/cluster
 
 kind: $(READY) ## The same on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
 	hack/kind $(KUBERNETES)

@@ -34,7 +34,6 @@ def without_code(name: str) -> dict[str, Any]:
     return federation
 
 
-@pytest.mark.alone
 @pytest.mark.parametrize(
     ("federation", "reason", "words"),
     [
