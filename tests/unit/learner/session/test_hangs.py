@@ -21,8 +21,11 @@ from metisfl_learner.user_code.worker import Call, Worker
 from tests.waiting import until
 
 STANDSTILL = """
-import asyncio, ctypes, signal
+import asyncio, ctypes, faulthandler, functools, signal
 from metisfl_learner.session import hangs
+
+# A pause of the process could use up the only dump before the lock is held.
+faulthandler.dump_traceback_later = functools.partial(faulthandler.dump_traceback_later, repeat=True)
 
 async def main():
     hangs.SLOW_SECONDS = 0.2
