@@ -37,9 +37,13 @@ class ProximalTerm:
 
 
 class Correction:
-    """SCAFFOLD's correction of the gradients, c − c_i, for parameters by name."""
+    """SCAFFOLD's correction of the gradients, c − c_i, for a module's parameters by name.
 
-    def __init__(self, parameters: Mapping[str, nn.Parameter], correction: Mapping[str, Array]) -> None:
+    `module` may also be a mapping of the parameters, if the global model has other names for them.
+    """
+
+    def __init__(self, module: nn.Module | Mapping[str, nn.Parameter], correction: Mapping[str, Array]) -> None:
+        parameters = module if isinstance(module, Mapping) else dict(module.named_parameters())
         self._corrections = [
             (parameter, torch.tensor(correction[name]).to(parameter.dtype).to(parameter.device))
             for name, parameter in parameters.items()
