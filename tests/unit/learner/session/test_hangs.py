@@ -21,11 +21,8 @@ from metisfl_learner.user_code.worker import Call, Worker
 from tests.waiting import until
 
 STANDSTILL = """
-import asyncio, ctypes, faulthandler, functools, signal
+import asyncio, ctypes, signal
 from metisfl_learner.session import hangs
-
-# A pause of the process could use up the only dump before the lock is held.
-faulthandler.dump_traceback_later = functools.partial(faulthandler.dump_traceback_later, repeat=True)
 
 async def main():
     hangs.SLOW_SECONDS = 0.2
@@ -99,5 +96,7 @@ def test_code_that_lets_nothing_else_run_is_told_all_the_same() -> None:
     command = [sys.executable, "-c", STANDSTILL]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert any("in hold_the_lock" in line for line in process.stderr)
+        # The dump reads the frames without the lock, and crashes if they return before it has ended.
+        assert any("in <module>" in line for line in process.stderr)
         process.communicate(timeout=60)
     assert process.returncode == 0
