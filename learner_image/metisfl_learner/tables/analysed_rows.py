@@ -99,6 +99,7 @@ class AnalysedRows:
         self._columns, self.rows = self._own.columns, len(self._own.held_out)
         self._digest_file = digest_file
         self._used_rows: UsedRows | None = None
+        self._unknown_rows: dict[str, Exception] = {}
         self._current: tuple[str, Rows, Sizes] | None = None
         """The analysis that was asked for last. Only its cache is kept."""
 
@@ -114,8 +115,9 @@ class AnalysedRows:
         asked = read_asked(question)
         with _confidential():
             if self._used_rows is None:
-                sets = {name: self._whole.used(each) for name, each in self._analyses.items()}
-                self._used_rows = UsedRows(*self._digests, sets)
+                self._used_rows = UsedRows(*self._digests, {name: self._sets_of(name) for name in self._analyses})
+            if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
+                raise self._unknown_rows[asked.analysis]
             return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
@@ -135,6 +137,14 @@ class AnalysedRows:
             self._current = step.analysis, rows, Sizes(self.rows, int(analysis.used(rows).sum()))
         _, rows, sizes = self._current
         return step.answer(analysis.contribute(rows, step.question), sizes)
+
+    def _sets_of(self, analysis: str) -> list[RowSet]:
+        """Empty if its code fails. That analysis is then never answered, and the others are not affected."""
+        try:
+            return self._whole.used(self._analyses[analysis])
+        except Exception as error:  # noqa: BLE001 - users' code may raise anything
+            self._unknown_rows[analysis] = error
+            return []
 
     def _rows(self, analysis: str) -> Rows:
         return self._own.rows(self._analyses[analysis])
