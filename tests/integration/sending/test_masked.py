@@ -144,7 +144,7 @@ async def test_a_restarted_controller_knows_who_may_repeat_a_round(
 @pytest.mark.parametrize(
     ("step", "faulty", "why"),
     [
-        ("mask", lambda real, self, values, threads: (values.fill(2**29), real(self, values)), "out of range"),
+        ("mask", lambda real, self, values, *rest: (values.fill(2**29), real(self, values, *rest)), "out of range"),
         ("answer", lambda real, *arguments: dict.fromkeys(real(*arguments), bytes(66)), "one of them is wrong"),
     ],
     ids=["overflow", "wrong shares"],

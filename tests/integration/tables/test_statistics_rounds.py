@@ -160,7 +160,7 @@ async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkey
         status = await get("federation")
         assert (status["reason"], status["maxRounds"]) == ("StatisticsCollected", 0)
     values = [np.frombuffer(message.values, np.uint32) for message in sent if message.values]
-    assert len(values) == sum(bool(message.masking.confirmed) for message in sent) == 3 * 4  # sites and questions
+    assert len(values) == sum(bool(message.masking.confirmed) for message in sent) == 3 * 5  # sites and questions
     assert all(len(set(words)) >= len(words) - 1 for words in values)
 
 
