@@ -174,11 +174,12 @@ class Total(Analysis):
 
 
 def test_pods_run_analyses_without_learner_code(restricted_lab: Any, tmp_path: Path) -> None:
-    """All sites have the same ages, and doses of twice the age plus 0, 1 or 2."""
+    """Each age has the doses of twice the age plus 0, 1 and 2, one at each site. The addition varies within a site,
+    because it would otherwise name the site, and the model would be withheld."""
     (tmp_path / "federation.yaml").write_text(STUDY)
     (tmp_path / "total.py").write_text(TOTAL)
     for offset, site in enumerate("abc"):
-        rows = "".join(f"{age},{2 * age + offset}\n" for age in range(20))
+        rows = "".join(f"{age},{2 * age + (age + offset) % 3}\n" for age in range(20))
         (tmp_path / f"{site}.csv").write_text(f"age,dose\n{rows}")
     handle = metisfl.submit(tmp_path, include=["*.csv"], namespace=restricted_lab.namespace)
     results = json.loads((handle.wait(280, output=tmp_path / "out").folder / "results.json").read_text())
