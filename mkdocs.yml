@@ -127,7 +127,6 @@ nav:
       - State and failures: internals/state.md
       - The aggregation engine: internals/engine.md
       - Transport and wire format: internals/transport.md
-      - How the operator works: internals/operator.md
       - Testing whole federations: internals/testing.md
   - Reference:
       - Federation: reference/api.md

@@ -19,6 +19,9 @@ An archive contains a state directory and has the same format. The controller th
 unknown fields in its manifest, so a new field needs a new format, and is left out if it has its default value.
 
 To add a format of bundles, do the same in `BUNDLE`, and let `make_bundle` use it where it is needed.
+
+State directories and archives have format 2 if not all tensors are sent in each round, 3 if such a model has input
+names, and 4 if versions are encrypted.
 """
 
 from __future__ import annotations

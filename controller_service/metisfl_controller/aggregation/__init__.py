@@ -7,4 +7,6 @@ one half.
 
 Each chunk is checked for values that are not finite as soon as it is in its slot, while it is still in the cache. A
 faulty upload is rejected before it is folded, because subtracting it later would not restore the sums exactly.
+
+The fold is limited by memory bandwidth and not by arithmetic, so one pass folds up to eight updates.
 """

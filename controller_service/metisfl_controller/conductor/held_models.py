@@ -2,6 +2,13 @@
 
 Held models are not stored. A restarted controller begins with the newest version as it is, and every learner downloads
 that whole.
+
+A request for training names the learner's held model by its XXH3-128 checksum. The header of the answer has a
+`HeldStep` with the checksums before and after it. The answer is a difference, the whole held model in Float32, or empty
+if the learner is up to date. The learner repeats the request until it has reached the task's version.
+
+Each difference is encoded once. The controller keeps the latest ones while together they cost less than the whole
+model, counting 1 MiB for each round trip.
 """
 
 from __future__ import annotations

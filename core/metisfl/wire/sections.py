@@ -2,6 +2,8 @@
 
 They are sent one after the other. In memory they are in one contiguous buffer, each aligned to 64 bytes, so that a
 single slot can store any upload. The model is always the first section.
+
+Each section has its own layout and encoding. With rule Scaffold, a section `control` follows the model.
 """
 
 from __future__ import annotations

@@ -1,5 +1,13 @@
 """Reconciles a federation in level-based passes: observe, compute the desired objects, apply the difference, report.
 
+Changes of a Federation, events of its child objects and a periodic resync all trigger the same function
+(`reconciler.py`). One pass reads the objects that exist, builds those that should exist (`resources`), and applies the
+differences with server-side apply. It then asks the controller for its state, and writes the status once. Only one pass
+runs at a time for each federation, and no pass depends on having seen earlier events.
+
+The operator does not use kopf's finalizers, timers or daemons. Kubernetes deletes child objects by their owner
+references, even while the operator is down.
+
 The operator writes a changed spec to the controller's ConfigMap. The controller compares the digest of its files every
 two seconds and applies a change between two rounds, so that each round uses one spec. The kubelet needs up to a minute
 to update the files in the pod. The controller reports which digest it has read, and the operator starts new learners

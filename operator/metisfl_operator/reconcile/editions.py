@@ -6,6 +6,9 @@ is made once, and only for an edit that this operator has seen, never because th
 An edition consists of two values: the digest of the learners' code, and the time at which the run was last told to
 continue. The controller ignores an end of the run from before that time. Both values are annotations of the pods and
 environment variables of the controller.
+
+While a pod of another edition exists, the operator scales all StatefulSets to zero. It does not use a rolling update,
+because old and new learners could then train in the same round.
 """
 
 from __future__ import annotations
