@@ -120,7 +120,15 @@ class BuiltIn(Analysis):
             "rows_left_out": left_out,
             "min_count": self.table.min_count,
             "problems": found,
+            **self.event_values(self.spec.event),
         }
+
+    def event_values(self, name: str | None) -> dict[str, str]:
+        """The fields that say what the binary column `name` models. The order of its values alone decides that."""
+        if name is None:
+            return {}
+        reference, event = self.declared[name].values or "01"
+        return {"event_value": event, "event_reference": reference}
 
     def of_few_sites(self, question: Question, totals: Arrays, name: str) -> NDArray[np.bool_]:
         """Which sums behind the part `name` of `presence` must be withheld. The shape is () if sites were not asked."""

@@ -214,6 +214,7 @@ class Regression(BuiltIn):
         rows, events = int(totals["rows"]), int(totals["events"])
         is_shown = self.has_events and not self.small([rows, events, rows - events]).any()
         summary = self.summary(rows, totals, problems)
+        summary |= self.event_values(self.spec.outcome if self.both_outcomes else None)
         return RegressionResult(**self.labels, **summary, **fields, events=events if is_shown else None)
 
     def _counts(self, rows: Rows) -> dict[str, ArrayLike]:

@@ -20,6 +20,7 @@ from numpy.typing import ArrayLike, NDArray
 from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 
 from metisfl.analyses.built_in import MIN_SITES
+from metisfl.analyses.coverage import Coverage
 from metisfl.analyses.interface import AnalysisError, Arrays, Question
 from metisfl.disclosure.sites import PREFIX
 from metisfl.spec.analyses import AnalysisSpec
@@ -130,7 +131,7 @@ class CensusOf:
         Raises SumError if masks, which need `minimum` sites, would not hide a site's sums. `judged`: the analysis
         counts the sites behind each value itself.
         """
-        flags, sites = self._flags(total), {"rows for it": int(total.counts[self._names.index(entry.name)])}
+        flags, sites = self._flags(total), {"rows for it": self.has_rows(total, entry)}
         for name in entry.reads(self._table):
             sites[f"values in column '{name}'"], only = flags[name]
             names_sites = only.sum() == flags[name].has_values and (only > 0).sum() > 1
@@ -145,6 +146,16 @@ class CensusOf:
                     f"fewer than minContributors ({minimum}) sites have {what}, so masks would not hide them"
                 )
         return min(filter(None, sites.values()), default=None)
+
+    def has_rows(self, total: Summands, entry: AnalysisSpec) -> int:
+        """How many of the sites behind a total, or behind one answer, have rows for the analysis."""
+        return int(total.counts[self._names.index(entry.name)])
+
+    def coverage(self, total: Summands, entry: AnalysisSpec, contributors: int) -> Coverage:
+        flags, sites = self._flags(total), self.has_rows(total, entry)
+        lacking = [name for name in entry.reads(self._table) if flags[name].has_values < contributors]
+        # A site without complete rows reports no value in any column, which tells nothing about the cause.
+        return Coverage(contributors, sites, [] if self._table.has_complete_rows else lacking)
 
     def _flags(self, total: Summands) -> dict[str, _Flags]:
         counts = iter(total.counts[len(self._names) :].tolist())

@@ -18,6 +18,8 @@ class ProblemReason(StrEnum):
     """Why a result is incomplete, or must be read with care."""
 
     ROWS_LEFT_OUT = "RowsLeftOut"
+    SITES_LEFT_OUT = "SitesLeftOut"
+    """Some sites have no row that the analysis can use, for example because they never record one of its columns."""
     TOO_FEW_ROWS = "TooFewRows"
     """Fewer than minCount rows, than three for each term, or for trees than twice minCount. There is no model."""
     TOO_FEW_EVENTS = "TooFewEvents"
@@ -57,11 +59,22 @@ class Problem(_Document):
     terms: list[str] = Field(default=[], description="The terms, columns or groups that it concerns")
 
 
+_Sites: TypeAlias = Annotated[
+    int | None, Field(description="The sites whose rows were used; a group behind an aggregator counts as one")
+]
+
+
 class _Result(_Document):
-    rows: int | None = Field(default=None, description="The rows that were used")
+    rows: int | None = Field(default=None, description="The rows that were used, one for each person")
+    sites: _Sites = None
     rows_left_out: int | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: int = 1
     problems: list[Problem] = []
+
+
+class _ResultOfEvents(_Result):
+    event_value: str | None = Field(default=None, description="Of a binary outcome: the value that is the event")
+    event_reference: str | None = Field(default=None, description="Its other value: no event, or censored")
 
 
 class Term(_Document):
@@ -79,9 +92,13 @@ class Term(_Document):
     ratio: float | None = Field(default=None, description="exp(estimate); null for family Gaussian")
     ratio_lower: float | None = None
     ratio_upper: float | None = None
+    rows: int | None = Field(default=None, description="With this value of a category; null if withheld")
+    events: int | None = Field(default=None, description="Those of them with an event; null if withheld")
+    reference_rows: int | None = Field(default=None, description="As rows, for the reference")
+    reference_events: int | None = None
 
 
-class RegressionResult(_Result):
+class RegressionResult(_ResultOfEvents):
     """Of Glm and Cox. `terms` is empty if no model was fitted."""
 
     type: Literal["Glm", "Cox"]
@@ -162,7 +179,7 @@ class LogRankTest(_Document):
     p: float
 
 
-class SurvivalResult(_Result):
+class SurvivalResult(_ResultOfEvents):
     """Of KaplanMeier."""
 
     type: Literal["KaplanMeier"] = "KaplanMeier"
@@ -175,7 +192,7 @@ class SurvivalResult(_Result):
     stratified_log_rank: LogRankTest | None = Field(default=None, description="With the sites as strata")
 
 
-class TreesResult(_Result):
+class TreesResult(_ResultOfEvents):
     """Of BoostedTrees. `rows` are the training rows."""
 
     type: Literal["BoostedTrees"] = "BoostedTrees"
@@ -196,6 +213,7 @@ class CustomResult(_Document):
 
     type: Literal["Custom"] = "Custom"
     values: dict[str, Any] = {}
+    sites: _Sites = None
     problems: list[Problem] = []
 
 

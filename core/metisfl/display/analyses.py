@@ -31,6 +31,7 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     """For each analysis: a heading, its table, its problems, and an empty line."""
     for name, result in results.items():
         heading, *lines = _lines(result)
+        heading += "" if result.sites is None else f"; {plural(result.sites, 'site')}"
         lines += [f"warning: {problem.reason}: {problem.message}" for problem in result.problems]
         yield from map(printable, (f"{name}: {heading}", *(f"  {line}" for line in lines), ""))
 
@@ -53,7 +54,7 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
 
 
 def _regression(result: RegressionResult) -> Iterator[str]:
-    yield _heading(f"{result.method}; outcome {result.outcome}", row=result.rows, event=result.events)
+    yield _heading(f"{result.method}; outcome {_event(result.outcome, result)}", row=result.rows, event=result.events)
     rows, column = [], None
     for term in result.terms:
         if term.reference is not None and term.column != column:
@@ -102,7 +103,7 @@ def _count(cell: Cell) -> str:
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
     by = f"; by {result.by}" if result.by else ""
-    yield _heading(f"Kaplan-Meier estimate; event {result.event}{by}", row=result.rows)
+    yield _heading(f"Kaplan-Meier estimate; event {_event(result.event, result)}{by}", row=result.rows)
     groups = [[curve.name, _known(curve.rows), _known(curve.events), _known(curve.median)] for curve in result.curves]
     yield from _table([result.by or "group", "rows", "events", f"median {result.time}"], groups)
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
@@ -126,11 +127,16 @@ def _test(test: LogRankTest) -> str:
 
 def _trees(result: TreesResult) -> Iterator[str]:
     counts = {"training row": result.rows, "held-out row": result.held_out_rows}
-    yield _heading(f"{plural(result.trees, 'boosted tree')}; outcome {result.outcome}", **counts)
+    yield _heading(f"{plural(result.trees, 'boosted tree')}; outcome {_event(result.outcome, result)}", **counts)
     if result.metrics:
         yield "on the held-out rows: " + ", ".join(f"{name} {number(value)}" for name, value in result.metrics.items())
     features = sorted(result.importance.items(), key=lambda each: -each[1])[:_MAX_FEATURES]
     yield from _table(["feature", "share of the gain"], [[name, f"{100 * share:.1f} %"] for name, share in features])
+
+
+def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:
+    """The column, with the value that is modelled if it has two."""
+    return column if result.event_value is None else f"{column} = {result.event_value} against {result.event_reference}"
 
 
 def _heading(what: str, **counts: int | None) -> str:

@@ -260,6 +260,19 @@ async def test_a_group_of_one_site_is_only_shown_with_its_consent_or_a_warning(t
     assert result["groups"][1]["rows"] == (None if first_site == "objects" else tables[0].ill.sum())
 
 
+@pytest.mark.parametrize(("spec", "who"), [({}, "site-3"), (MASKS, "1 site")], ids=["clear", "masked"])
+async def test_a_site_without_one_column_is_named_with_the_cause(tmp_path, spec, who):
+    tables = [*map(frame, range(3)), frame(3).assign(age=np.nan)]
+    model = {"name": "fit", "type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["dose", "age"]}
+    async with federation_of(tmp_path, 4, study(model, spread("dose"), **spec)) as (start, api):
+        await asyncio.gather(*map(start, range(4), tables))
+        fit, dose = (await get(api, "analyses")).values()
+    assert (fit["sites"], fit["eventValue"], fit["eventReference"], dose["sites"]) == (3, "1", "0", 4)
+    problem = fit["problems"][0]
+    assert (problem["reason"], problem["terms"], dose["problems"]) == ("SitesLeftOut", ["age"], [])
+    assert f"3 of 4 sites: no row of {who} can be used" in problem["message"]
+
+
 async def test_earlier_learners_and_policies_without_analyses_are_refused_by_name(tmp_path):
     earlier = set(pb.Capability.values()) - {pb.CAPABILITY_ANALYSES}
     async with federation_of(tmp_path, 1, study()) as (start, api):

@@ -11,7 +11,7 @@ from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.course import Course
 from metisfl.analyses.interface import AnalysisError
 from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
-from metisfl.api.analyses import AnalysesDocument, Problem, ProblemReason
+from metisfl.api.analyses import AnalysesDocument, AnalysisResult, Problem, ProblemReason
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import sharing_a_table, table_of
@@ -51,6 +51,8 @@ class Analyses(SumsHost[Asked]):
         self._sharing = sharing_a_table(spec)
         self._stored = self._committed.store.analyses
         self._step: Step | None = None
+        self._own_census: dict[str, Summands] = {}
+        """Each learner's part of the census. It is empty with masks, and after a restart."""
 
     @property
     def has_begun(self) -> bool:
@@ -121,6 +123,7 @@ class Analyses(SumsHost[Asked]):
             if not isinstance(found, Step):
                 break
             step = found
+        found = self._with_sites(entry, found, await self._take_census())
         warnings = (each for each in self._committed.warnings if each.reason in _OF_ALL_RESULTS)
         shared = [Problem(reason=ProblemReason(each.reason), message=each.message) for each in warnings]
         found = found.model_copy(update={"problems": [*shared, *found.problems]})
@@ -129,9 +132,15 @@ class Analyses(SumsHost[Asked]):
         steps, seconds = plural(step.step, "step"), monotonic() - began
         self._log.info("analysis %s has its result after %s in %.2f s", entry.name, steps, seconds)
 
+    def _with_sites(self, entry: AnalysisSpec, result: AnalysisResult, census: Summands) -> AnalysisResult:
+        contributors = self.rounds.sums[_CENSUS].contributors
+        known = by_number(contributors & self._own_census.keys())
+        left_out = [name for name in known if not self._census.has_rows(self._own_census[name], entry)]
+        return self._census.coverage(census, entry, len(contributors)).added_to(result, left_out)
+
     async def _take_census(self) -> Summands:
         """Only the first call asks the learners. Raises SumError."""
-        return await self.rounds.total(_CENSUS, self._census.shape)
+        return await self.rounds.total(_CENSUS, self._census.shape, on_answer=self._own_census.__setitem__)
 
     async def _total(self, step: Step) -> Summands:
         """The sum of exactly the contributors of the census. Late questions are nearly equal, so a total without one of

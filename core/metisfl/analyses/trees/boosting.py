@@ -268,6 +268,7 @@ class BoostedTrees(BuiltIn):
             problems,
             family=(Family.BINOMIAL if is_logistic else Family.GAUSSIAN).value,
             trees=len(forest),
+            **self.event_values(self.outcome if question["binary"] else None),
             importance=dict(zip(self.features, (gains / (gains.sum() or 1)).tolist(), strict=True)),
             metrics=metrics,
             model=xgboost_model(forest, thresholds, self.features, is_logistic=is_logistic, base=mean, scale=scale),

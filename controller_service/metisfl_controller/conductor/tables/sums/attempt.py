@@ -26,6 +26,8 @@ class ClearAttempt:
     def __init__(self, streams: SumStreams, learners: Set[str], question: str, shape: Shape, seconds: float) -> None:
         self.problems: dict[str, str] = {}
         """Why learners have dropped out."""
+        self.on_answer: Callable[[str, Summands], object] = lambda *_: None
+        """Called with each learner's values, unless masks hide them."""
         self._streams = streams
         self._members = {learner: streams.open[learner] for learner in learners}
         self._task_id = secrets.token_hex(16)
@@ -43,9 +45,9 @@ class ClearAttempt:
     async def collect(self) -> Set[str]:
         """Returns the contributors. Raises ValueError if their sum cannot be opened."""
 
-        def add(_: str, message: pb.SumMessage) -> None:
+        def add(learner: str, message: pb.SumMessage) -> None:
             words = signed_words(message.values, self._shape)
-            Summands.of(words, self._shape)
+            self.on_answer(learner, Summands.of(words, self._shape))
             self._total += words
 
         self._contributors = await self._ask_question(add)

@@ -59,9 +59,15 @@ class SumRounds:
         return self.joined() & self.streams.open.keys()
 
     async def total(
-        self, question: str, shape: Shape, quorum: Quorum = NO_QUORUM, knows: Callable[[str], bool] = lambda _: True
+        self,
+        question: str,
+        shape: Shape,
+        quorum: Quorum = NO_QUORUM,
+        knows: Callable[[str], bool] = lambda _: True,
+        on_answer: Callable[[str, Summands], object] = lambda *_: None,
     ) -> Summands:
-        """The sum of the learners' answers. `knows`: whether a learner can answer the question.
+        """The sum of the learners' answers. `knows`: whether a learner can answer the question. `on_answer`: see
+        `ClearAttempt`; it is not called for a stored sum.
 
         Raises SumError if there is no sum, UnknownQuestionError, and StateError.
         """
@@ -72,6 +78,7 @@ class SumRounds:
             if not all(map(knows, learners)):
                 raise UnknownQuestionError
             attempt = self._attempt(learners, question, shape)
+            attempt.on_answer = on_answer
             try:
                 return await self._complete(attempt, question, quorum, patient=number <= PATIENT_ATTEMPTS)
             except ValueError as error:

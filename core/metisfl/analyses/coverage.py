@@ -1,0 +1,33 @@
+"""On how many sites a result rests, and which columns keep the other sites out of it. The census tells both."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from metisfl import text
+from metisfl.analyses.built_in import listed
+from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
+
+
+@dataclass(frozen=True)
+class Coverage:
+    """Of one analysis. A group behind an aggregator counts as one site."""
+
+    contributors: int
+    sites: int
+    """The contributors that have rows which the analysis can use."""
+
+    lacking: list[str]
+    """The columns that it reads, and in which some contributor has no value."""
+
+    def added_to(self, result: AnalysisResult, left_out: Sequence[str] = ()) -> AnalysisResult:
+        """`left_out`: the names of the sites without usable rows. Masks hide them."""
+        problems = list(result.problems)
+        if count := self.contributors - self.sites:
+            who = text.listed(left_out) if len(left_out) == count else text.plural(count, "site")
+            message = f"the result rests on {self.sites} of {self.contributors} sites: no row of {who} can be used"
+            if self.lacking:
+                message += f"; at some sites, {listed(self.lacking, 'or')} is missing in all rows"
+            problems.insert(0, Problem(reason=ProblemReason.SITES_LEFT_OUT, message=message, terms=self.lacking))
+        return result.model_copy(update={"sites": self.sites, "problems": problems})
