@@ -14,7 +14,7 @@ from metisfl.local.folder.ending import Ending
 from metisfl.page.content import settings_document
 from metisfl.spec.kinds import Kind
 from metisfl.spec.termination import TerminationSpec
-from metisfl_operator.reconcile import conditions
+from metisfl_operator.reconcile import conditions, status
 from tests.unit.federation.test_groups import federation
 
 LEARNERS = {"name": "a", "replicas": 3}
@@ -48,6 +48,7 @@ def test_only_training_is_described_with_rounds_and_a_rule(kind):
     rounds = formatting.rounds(found.model_dump(mode="json", by_alias=True, exclude_none=True))
     assert (page.shape, page.goal, rounds) == DESCRIPTIONS[kind]
     assert page.has_rounds is (kind is Kind.TRAINING)
+    assert status._max_rounds(SimpleNamespace(federation=found)) == (10 if kind is Kind.TRAINING else None)
 
 
 @pytest.mark.parametrize("kind", WITHOUT_ROUNDS)

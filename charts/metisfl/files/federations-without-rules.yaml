@@ -29,7 +29,7 @@ spec:
       jsonPath: .status.currentRound
     - name: Rounds
       type: integer
-      jsonPath: .spec.termination.maxRounds
+      jsonPath: .status.maxRounds
     - name: Learners
       type: string
       jsonPath: .status.learners.summary
@@ -2359,6 +2359,12 @@ spec:
                 type: integer
                 description: Number of the open round, or else of the last committed one. With protocol Asynchronous, the
                   model version that is being created.
+              maxRounds:
+                maximum: 1000000000
+                minimum: 0
+                type: integer
+                description: termination.maxRounds. Absent if the federation has no rounds, or if its parent decides when
+                  it ends.
               learners:
                 description: Numbers of learners.
                 properties:

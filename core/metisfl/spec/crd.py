@@ -126,7 +126,7 @@ def _printer_columns() -> list[dict[str, Any]]:
     return [
         column("Complete", _condition("Complete", "status")),
         column("Round", ".status.currentRound", "integer"),
-        column("Rounds", ".spec.termination.maxRounds", "integer"),
+        column("Rounds", ".status.maxRounds", "integer"),
         column("Learners", ".status.learners.summary"),
         column("Metric", ".status.metrics[0].value"),
         column("Reason", _condition("Progressing", "reason")),

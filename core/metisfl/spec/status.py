@@ -192,6 +192,9 @@ class FederationStatus(StatusModel):
     """Number of the open round, or else of the last committed one. With protocol Asynchronous, the model version that
     is being created."""
 
+    max_rounds: _Count | None = None
+    """termination.maxRounds. Absent if the federation has no rounds, or if its parent decides when it ends."""
+
     learners: LearnersStatus | None = None
     evaluators: EvaluatorsStatus | None = None
     metrics: _Metrics = []

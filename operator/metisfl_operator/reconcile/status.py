@@ -48,6 +48,7 @@ def status_of(situation: Situation) -> FederationStatus:
     return FederationStatus(
         conditions=[*conditions(situation), *_foreign_conditions(previous.conditions)],
         observed_generation=situation.federation.metadata.generation,
+        max_rounds=_max_rounds(situation),
         learners=_learners(situation),
         evaluators=_evaluators(situation),
         endpoint=situation.endpoint if serving else None,
@@ -143,6 +144,12 @@ def _evaluators(situation: Situation) -> EvaluatorsStatus | None:
         metrics=metrics,
         message=evaluators_message(situation)[:MAX_MESSAGE_LENGTH] or None,
     )
+
+
+def _max_rounds(situation: Situation) -> int | None:
+    """The API server fills in the default for every federation, so the spec cannot be shown as it is."""
+    spec = situation.federation.spec
+    return spec.termination.max_rounds if spec.kind.facts.has_rounds and spec.parent is None else None
 
 
 def _target(situation: Situation) -> str | None:

@@ -874,6 +874,7 @@ def test_columns_show_what_people_look_for(control_plane: Any) -> None:
             {
                 "status": {
                     "currentRound": 3,
+                    "maxRounds": 10,
                     "globalModel": {"version": 0, "sha256": "0" * 64, "location": "models/0.safetensors"},
                     "learners": {"desired": 4, "ready": 3, "participating": 3, "summary": "3/4"},
                     "metrics": [{"name": "accuracy", "value": "0.93"}, {"name": "loss", "value": "0.2"}],
