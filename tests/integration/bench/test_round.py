@@ -110,6 +110,7 @@ def test_a_controller_that_refuses_says_why() -> None:
     assert "Traceback" not in done.stdout
 
 
+@pytest.mark.slow
 def test_told_to_end_it_takes_its_processes_along(tmp_path: Path) -> None:
     command = [str(METISFL), "bench", "round", "--learners", "2", "--parameters", "10000", "--rounds", "99999"]
     environment = {**os.environ, "TMPDIR": str(tmp_path)}

@@ -17,6 +17,7 @@ ROOT = RESULTS.parents[1]
 QUICK = "lines-4x10k"
 
 
+@pytest.mark.slow
 def test_what_was_measured_stands_on_the_page(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "benchmarks.suite", "--only", QUICK, "--output", str(tmp_path)]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=110, check=False)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from benchmarks.compare.__main__ import main
@@ -11,6 +12,7 @@ from benchmarks.compare.results import file_of, read_runs
 from benchmarks.report import page
 
 
+@pytest.mark.slow
 def test_this_project_is_compared_with_itself(tmp_path: Path) -> None:
     outcome = CliRunner().invoke(main, ["--quick", "--only", "metisfl", "--output", str(tmp_path)])
     assert outcome.exit_code == 0, outcome.output

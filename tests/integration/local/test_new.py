@@ -21,7 +21,7 @@ def run(folder: Path, *arguments: str) -> str:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "framework",
-    ["sklearn", "torch", *(pytest.param(name, marks=pytest.mark.slow) for name in ("jax", "keras", "transformers"))],
+    ["sklearn", *(pytest.param(name, marks=pytest.mark.slow) for name in ("torch", "jax", "keras", "transformers"))],
 )
 def test_a_new_federation_learns(framework: str, tmp_path: Path) -> None:
     needed = {"jax": "flax", "keras": "tensorflow"}.get(framework, framework)

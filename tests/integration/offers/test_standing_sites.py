@@ -108,6 +108,7 @@ def test_three_sites_take_part_in_two_studies_with_one_approval_each(consortium)
     five_checks(group, group.run)
 
 
+@pytest.mark.slow
 def test_sites_that_can_only_dial_out(consortium):
     """The coordinator and each site have a network of their own, with only loopback. A relay at each site carries
     connections to the coordinator's ports through Unix sockets, and nothing leads the other way."""

@@ -67,6 +67,7 @@ def test_a_tag_of_another_version_is_refused(tmp_path: Path) -> None:
     assert not (tmp_path / "none").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_packages_install_and_train_outside_of_the_checkout(release: Path, tmp_path: Path) -> None:
     run(sys.executable, "-m", "venv", tmp_path / "venv")

@@ -47,7 +47,7 @@ def warnings_of(result: dict[str, Any]) -> list[dict[str, Any]]:
         (STATEFUL, set()),
         (CUSTOM, set()),
         (CUSTOM | {"transport": {"codec": "Int4"}}, set()),
-        pytest.param(TORCH, set(), marks=pytest.mark.timeout(300)),
+        pytest.param(TORCH, set(), marks=[pytest.mark.slow, pytest.mark.timeout(300)]),
         (NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
         (PRIVATE_AUC, {"ScoresNotMasked"}),
     ],

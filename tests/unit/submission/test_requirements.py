@@ -160,6 +160,7 @@ def test_the_facts_about_the_default_image_are_true() -> None:
     assert set(" ".join(extras).split()) == set(learner_image.EXTRAS)
 
 
+@pytest.mark.slow
 def test_constraints_apply_here_and_in_pods_also_without_pip(project: Write, installed, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(workspace, "find_spec", lambda _: None)
     venv.create(tmp_path / "bare", symlinks=True)
