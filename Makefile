@@ -10,8 +10,7 @@ FLOWER := $(VENV)/flower
 # MLflow's server and TensorBoard, for tests only.
 TRACKING := $(VENV)/tracking
 PYTEST := $(BIN)/python -m pytest
-# Tests often wait for processes, so three run at a time. tests/ordering.py starts the long ones first. Cluster tests
-# share one operator and run one at a time.
+# Tests often wait for processes or pods, so three run at a time. tests/ordering.py starts the long ones first.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 # `make test` runs these. The last lines have one real run of each kind: from the command line, from Python, with an
 # external site, and with masks, aggregators and a restart.
@@ -25,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image simulation benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters tracking frameworks ray processes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters keras-adapter flower-adapter tracking frameworks ray processes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -115,13 +114,19 @@ format: $(READY) ## Format the code
 unit: $(READY) ## Unit tests only
 	$(BIN)/python -m pytest -m "not slow" tests/unit
 
-# Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
-adapters: $(ADAPTERS) ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
+adapters: main-adapters keras-adapter flower-adapter ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
+
+main-adapters: $(ADAPTERS)
 	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers*.py tests/frameworks/test_fine_tuning.py \
 		tests/frameworks/test_lightning.py tests/frameworks/test_private_training.py \
 		$(patsubst %,tests/conformance/test_%.py,jax lightning transformers) \
 		tests/conformance/test_numpy.py tests/conformance/test_sklearn.py
+
+# Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
+keras-adapter: $(ADAPTERS)
 	KERAS_BACKEND=torch $(BIN)/python -m pytest -m "not slow" tests/frameworks/test_keras*.py tests/conformance/test_keras.py
+
+flower-adapter: $(ADAPTERS)
 	$(FLOWER)/bin/python -m pytest tests/frameworks/test_flower.py tests/conformance/test_flower.py
 
 frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow, bitsandbytes, TRL and a pretrained model
@@ -147,7 +152,8 @@ browser: $(READY) ## The report in a real browser
 	$(BIN)/python -m pytest -m "not slow" tests/browser
 
 e2e: $(READY) ## Real pods: METISFL_TEST_KUBECONFIG's cluster, or hack/cluster
-	$(BIN)/python -m pytest -m "not slow" tests/cluster
+	$(PYTEST) $(SIDE_BY_SIDE) -m "not slow and not alone" tests/cluster
+	$(PYTEST) -m "not slow and alone" tests/cluster
 
 kind: $(READY) ## The same on a kind cluster of two nodes, with Docker or Podman: KUBERNETES=1.34
 	hack/kind $(KUBERNETES)

@@ -26,7 +26,7 @@ LONG = (
     # make e2e
     "tests/cluster/federations/test_survival.py",
     "tests/cluster/federations/test_second_day.py",
-    "tests/cluster/federations/test_commands_in_docs.py",
+    "tests/cluster/federations/test_submit.py",
 )
 """Files and folders with long tests. Each stays together, because its tests may share expensive fixtures."""
 

@@ -4,6 +4,9 @@ METISFL_TEST_KUBECONFIG  use this cluster; its current context has to be named `
 METISFL_TEST_CONTEXTS    more names of contexts that the tests may touch, separated by commas
 METISFL_TEST_IMAGES      where such a cluster finds the images, {} for the role: `registry.example/metisfl-{}:dev`
 METISFL_REQUIRE_CLUSTER  1: no cluster is a failure; without it the tests skip and say why
+
+Most tests wait for pods, so `make e2e` runs several at a time. They share the operator. Mark a test `alone` if it
+changes the operator, keeps the processors busy, or measures time.
 """
 
 import json
@@ -13,12 +16,15 @@ import subprocess
 import sys
 import threading
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
+
+from tests.cluster.sharing import Shared
 
 ROOT = Path(__file__).resolve().parents[2]
 ROLES = ("controller", "learner", "operator")
@@ -66,6 +72,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 @pytest.fixture(scope="session")
+def shared(worker_id: str, tmp_path_factory: pytest.TempPathFactory) -> Shared:
+    own = tmp_path_factory.getbasetemp()
+    return Shared(own if worker_id == "master" else own.parent)
+
+
+@pytest.fixture(scope="session")
 def cluster(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     """A running cluster. Skips, or fails with METISFL_REQUIRE_CLUSTER=1, where none can be had."""
     named = os.environ.get("METISFL_TEST_KUBECONFIG")
@@ -81,7 +93,7 @@ def kubeconfig(cluster: Cluster) -> Path:
 
 
 @pytest.fixture(scope="session")
-def images(cluster: Cluster, pytestconfig: pytest.Config) -> Mapping[str, str]:
+def images(cluster: Cluster, shared: Shared, pytestconfig: pytest.Config) -> Mapping[str, str]:
     """The names of the images by role (controller, learner, operator), built from this checkout and loaded."""
     template = os.environ.get("METISFL_TEST_IMAGES")
     if template:
@@ -95,8 +107,8 @@ def images(cluster: Cluster, pytestconfig: pytest.Config) -> Mapping[str, str]:
         options = ["--kind", cluster.context.removeprefix("kind-")]
     else:
         options = ["--engine", "buildah"]
-    names = _run_visibly(pytestconfig, "hack/images", *options, timeout=IMAGE_SECONDS).split()
-    return dict(zip(ROLES, names, strict=True))
+    names = shared.once("images", lambda: _run_visibly(pytestconfig, "hack/images", *options, timeout=IMAGE_SECONDS))
+    return dict(zip(ROLES, names.split(), strict=True))
 
 
 @pytest.fixture(scope="session")
@@ -104,13 +116,30 @@ def kubectl(cluster: Cluster) -> Kubectl:
     return Kubectl(cluster.kubectl, cluster.kubeconfig)
 
 
+@pytest.fixture(scope="session")
+def new_namespace(kubectl: Kubectl) -> Iterator[Callable[[], AbstractContextManager[str]]]:
+    """Creates a namespace for a `with` block. A deletion takes at least five seconds, so only the end of the session
+    waits for them, and fails if a finalizer keeps one."""
+    names = []
+
+    @contextmanager
+    def new() -> Iterator[str]:
+        names.append(name := f"test-{uuid.uuid4().hex[:8]}")
+        kubectl("create", "namespace", name)
+        try:
+            yield name
+        finally:
+            kubectl("delete", "namespace", name, "--wait=false")
+
+    yield new
+    if names:
+        kubectl("delete", "namespace", *names, "--ignore-not-found", "--timeout=120s", timeout=130)
+
+
 @pytest.fixture
-def namespace(kubectl: Kubectl) -> Iterator[str]:
-    """A fresh namespace, gone again after the test: one that cannot be deleted (a finalizer) fails it."""
-    name = f"test-{uuid.uuid4().hex[:8]}"
-    kubectl("create", "namespace", name)
-    yield name
-    kubectl("delete", "namespace", name, "--wait=true", "--timeout=120s", timeout=130)
+def namespace(new_namespace: Callable[[], AbstractContextManager[str]]) -> Iterator[str]:
+    with new_namespace() as name:
+        yield name
 
 
 def allowed(context: str, extra: str) -> bool:

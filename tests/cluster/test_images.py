@@ -195,6 +195,7 @@ def test_pods_share_a_name_and_keep_a_volume(kubectl: Any, restricted: str, imag
         ["python", "-c", SERVE],
         hostname="server-0",
         subdomain="headless",
+        terminationGracePeriodSeconds=0,  # As process 1, it ignores SIGTERM.
         mounts=[{"name": "data", "mountPath": "/data"}],
         volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
     )

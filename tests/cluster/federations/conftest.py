@@ -11,7 +11,6 @@ import re
 import subprocess
 import sys
 import time
-import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -26,6 +25,7 @@ from kubernetes import config
 from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
 from metisfl.cluster.access import Cluster
+from tests.cluster.sharing import Shared
 from tests.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -159,21 +159,27 @@ class Operator:
 
 
 @pytest.fixture(scope="session")
-def operator(kubectl: Any, kubeconfig: Path, images: Mapping[str, str]) -> Iterator[Operator]:
+def operator(kubectl: Any, kubeconfig: Path, images: Mapping[str, str], shared: Shared) -> Iterator[Operator]:
     """The chart, installed for the whole session; nothing of it is left afterwards."""
     values = {"images": {**images, "pullPolicy": "IfNotPresent"}, "logFormat": "text"}
     with (
-        _alone(kubeconfig),
         Config(kubeconfig_path=kubeconfig, namespace=RELEASE_NAMESPACE) as helm,
         Chart.load(ROOT / "charts" / "metisfl") as chart,
     ):
         operator = Operator(helm, chart, values)
+        with shared.using("operator", _installed(operator, kubectl)):
+            yield operator
+
+
+@contextmanager
+def _installed(operator: Operator, kubectl: Any) -> Iterator[None]:
+    with _only_session(kubectl.kubeconfig):
         operator.uninstall()
         # If the Helm command has installed another version of it, its fields would conflict.
         kubectl("delete", "crd", "federations.metisfl.dev", "--ignore-not-found", "--timeout=60s", timeout=70)
         operator.install()
         try:
-            yield operator
+            yield
         finally:
             operator.uninstall()
             kubectl("delete", "crd", "federations.metisfl.dev", "--timeout=60s", timeout=70)
@@ -181,7 +187,7 @@ def operator(kubectl: Any, kubeconfig: Path, images: Mapping[str, str]) -> Itera
 
 
 @contextmanager
-def _alone(kubeconfig: Path) -> Iterator[None]:
+def _only_session(kubeconfig: Path) -> Iterator[None]:
     """A cluster has one operator: another session of these tests on this machine has to finish first."""
     with kubeconfig.with_suffix(".tests.lock").open("w") as lock:
         end = time.monotonic() + OTHER_SESSION_SECONDS
@@ -197,27 +203,17 @@ def _alone(kubeconfig: Path) -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def lab(operator: Operator, kubectl: Any) -> Iterator[Lab]:
-    """One namespace for all tests, each with a federation of its own name: pods take their time to go."""
-    with _namespace(kubectl) as name:
+def lab(operator: Operator, kubectl: Any, new_namespace: Any) -> Iterator[Lab]:
+    """One namespace for a worker's tests, each with a federation of its own name: pods take their time to go."""
+    with new_namespace() as name:
         yield Lab(kubectl, name)
 
 
 @pytest.fixture(scope="session")
-def other_lab(operator: Operator, kubectl: Any) -> Iterator[Lab]:
+def other_lab(operator: Operator, kubectl: Any, new_namespace: Any) -> Iterator[Lab]:
     """A second namespace."""
-    with _namespace(kubectl) as name:
+    with new_namespace() as name:
         yield Lab(kubectl, name)
-
-
-@contextmanager
-def _namespace(kubectl: Any) -> Iterator[str]:
-    name = f"test-{uuid.uuid4().hex[:8]}"
-    kubectl("create", "namespace", name)
-    try:
-        yield name
-    finally:
-        kubectl("delete", "namespace", name, "--timeout=120s", timeout=130)
 
 
 @pytest.fixture
@@ -263,7 +259,7 @@ class Tiny:
 
     def start(self, name: str, group: dict[str, Any], seconds: float = 0, **spec: Any) -> None:
         """With one group, named a. `seconds`: how long a training takes."""
-        learner = {"entrypoint": "tiny:Tiny", "sourceRef": {"name": name}, "parameters": {"seconds": str(seconds)}}
+        learner = _tiny_learner(name, seconds)
         spec = {"learner": learner, "learnerGroups": [{"name": "a", **group}], "termination": {"maxRounds": 2}, **spec}
         self.lab.apply(
             {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": name}, "spec": spec}
@@ -279,14 +275,25 @@ class Tiny:
 
 
 @pytest.fixture
-def restricted_lab(operator: Operator, kubectl: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+def restricted_lab(operator: Operator, kubectl: Any, namespace: str, monkeypatch: pytest.MonkeyPatch) -> Lab:
     """A namespace for one test, which only admits restricted pods. The product's commands use this cluster."""
     monkeypatch.setenv("KUBECONFIG", str(kubectl.kubeconfig))
-    with _namespace(kubectl) as name:
-        kubectl("label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
-        yield Lab(kubectl, name)
+    kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
+    return Lab(kubectl, namespace)
 
 
 @pytest.fixture
 def tiny(restricted_lab: Lab) -> Tiny:
     return Tiny(restricted_lab)
+
+
+@pytest.fixture(scope="session")
+def tiny_learner(lab: Lab) -> Callable[..., dict[str, Any]]:
+    """`spec.learner` for a federation in `lab` whose model does not matter. Unlike the examples' learners, it needs
+    hardly any processor time. `seconds`: how long a training takes."""
+    Tiny(lab).code("tiny")
+    return lambda seconds=0: _tiny_learner("tiny", seconds)
+
+
+def _tiny_learner(code: str, seconds: float) -> dict[str, Any]:
+    return {"entrypoint": "tiny:Tiny", "sourceRef": {"name": code}, "parameters": {"seconds": str(seconds)}}

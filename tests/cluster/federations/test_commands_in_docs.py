@@ -97,6 +97,7 @@ def run(script: str, environment: dict[str, str], folder: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.alone
 @pytest.mark.skipif("METISFL_TEST_IMAGES" in os.environ, reason="the manual's commands load images into the cluster")
 def test_the_manual_leads_from_images_to_a_model(
     not_installed: None, images: object, environment: dict[str, str], folder: Path
@@ -105,6 +106,7 @@ def test_the_manual_leads_from_images_to_a_model(
     assert load_file(folder / "model.safetensors")
 
 
+@pytest.mark.alone
 def test_the_manuals_own_learner_trains_in_the_cluster(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/learners/writing.md", "Your own learner"), environment, folder)
     lab.until_complete("own-learner")
@@ -123,6 +125,7 @@ def test_the_tutorials_folder_trains_in_pods(images: Any, environment: dict[str,
     assert float(re.findall(r"accuracy (\d[.\d]*)", output)[-1]) > 0.9
 
 
+@pytest.mark.alone
 def test_a_site_joins_from_outside(lab: Any, environment: dict[str, str], folder: Path) -> None:
     run(commands("docs/operations/sites.md", "Try it"), environment, folder)
     assert {learner.id for learner in lab.controller("remote-site").learners} >= {"hospital-0"}

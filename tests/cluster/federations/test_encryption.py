@@ -33,6 +33,7 @@ for file in [Path("/proc/self/environ"), *(each for folder in folders for each i
 """
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(("name", "scheme"), SCHEMES)
 def test_digits_are_learned_and_the_controller_has_no_key(
     lab: Any,

@@ -74,6 +74,7 @@ def test_after_its_time_only_the_object_and_the_volume_are_left(lab: Any, run: R
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_an_operator_that_is_replaced_disturbs_nothing(lab: Any, run: Run, example: Example) -> None:
     name = run(example("digits", "undisturbed", training=STEADY, termination={"maxRounds": 40}))
     lab.until("two rounds", lambda: lab.status(name).get("currentRound", 0) >= 2)

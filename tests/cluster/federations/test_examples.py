@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pytest
 from safetensors.numpy import load_file
 
 Example = Callable[..., dict[str, Any]]
 
 
+@pytest.mark.alone
 def test_both_examples_at_once_in_two_namespaces(
     lab: Any, other_lab: Any, example: Example, kubeconfig: Path, tmp_path: Path
 ) -> None:

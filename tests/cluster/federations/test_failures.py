@@ -34,6 +34,7 @@ def without_code(name: str) -> dict[str, Any]:
     return federation
 
 
+@pytest.mark.alone
 @pytest.mark.parametrize(
     ("federation", "reason", "words"),
     [

@@ -15,8 +15,9 @@ ENDLESS = {"maxRounds": 100_000}
 RIGHTS = "roles,rolebindings,clusterroles,clusterrolebindings"
 
 
-def test_operator_and_controllers_can_be_scraped(lab: Any, run: Run, example: Example) -> None:
-    name = run(example("breast-cancer", "measured", termination={"maxRounds": 1}))
+@pytest.mark.alone
+def test_operator_and_controllers_can_be_scraped(lab: Any, run: Run, example: Example, tiny_learner: Any) -> None:
+    name = run(example("breast-cancer", "measured", learner=tiny_learner(), termination={"maxRounds": 1}))
     lab.until_complete(name)
     (operator,) = lab.kubectl("get", "pods", "-n", "metisfl-system", "-o", "name").split()
     message = scrape(lab, "metisfl-system", operator.removeprefix("pod/"), 8082)
@@ -27,6 +28,7 @@ def test_operator_and_controllers_can_be_scraped(lab: Any, run: Run, example: Ex
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_one_that_serves_a_namespace_has_rights_there_alone(
     operator: Any, lab: Any, other_lab: Any, example: Example
 ) -> None:
@@ -53,6 +55,7 @@ def test_one_that_serves_a_namespace_has_rights_there_alone(
 
 
 @pytest.mark.slow
+@pytest.mark.alone
 def test_federations_outlive_their_operators_removal(operator: Any, lab: Any, run: Run, example: Example) -> None:
     name = run(example("digits", "outliving", training=STEADY, termination=ENDLESS))
     lab.until("two rounds", lambda: lab.status(name).get("currentRound", 0) >= 2)

@@ -14,9 +14,7 @@ Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
 
 BROKEN = """
-from metisfl_learner.examples.digits import DigitsLearner
-
-class Broken(DigitsLearner):
+class Broken(Tiny):
     def train(self, weights, task):
         raise ValueError("no column 'age' in /data/ward.csv")
 """
@@ -24,7 +22,8 @@ CAUSE = "ValueError: no column 'age' in /data/ward.csv"
 
 
 def test_why_learners_failed_is_told_after_the_end(lab: Any, run: Run, example: Example, kubeconfig: Path) -> None:
-    code = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "broken"}, "data": {"broken.py": BROKEN}}
+    text = Path(__file__).with_name("tiny.py").read_text() + BROKEN
+    code = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "broken"}, "data": {"broken.py": text}}
     lab.kubectl("apply", "-n", lab.namespace, "-f", "-", input=json.dumps(code))
     name = run(
         example(
@@ -43,10 +42,10 @@ def test_why_learners_failed_is_told_after_the_end(lab: Any, run: Run, example: 
     assert CAUSE in metisfl(kubeconfig, "logs", name, "--learner", "a-0", "-n", lab.namespace)
 
 
-def test_a_group_that_outgrows_its_data_trains_on(lab: Any, run: Run, example: Example) -> None:
+def test_a_group_that_outgrows_its_data_trains_on(lab: Any, run: Run, example: Example, tiny_learner: Any) -> None:
     groups = [{"name": "a", "replicas": 2, "resources": {"requests": {"cpu": "20m"}}}]
-    steady = {"epochs": 5, "batchSize": 8, "learningRate": "0.05"}
-    name = run(example("digits", "growing", learnerGroups=groups, training=steady, termination={"maxRounds": 100_000}))
+    learner = tiny_learner(seconds=0.5)
+    name = run(example("digits", "growing", learnerGroups=groups, learner=learner, termination={"maxRounds": 100_000}))
     lab.until("it trains", lambda: lab.status(name).get("currentRound", 0) >= 1, 240)
     before = lab.controller(name).configuration
     lab.edit(name, learnerGroups=[{**groups[0], "replicas": 3}])

@@ -9,8 +9,6 @@ from typing import Any
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
 
-# Rounds of about a second, and more of them than a test takes.
-STEADY = {"epochs": 25, "batchSize": 8, "learningRate": "0.05"}
 ENDLESS = {"maxRounds": 100_000}
 GROUP = {
     "name": "silo",
@@ -25,9 +23,9 @@ GROUP = {
 
 
 def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
-    lab: Any, run: Run, example: Example, images: Any
+    lab: Any, run: Run, example: Example, images: Any, tiny_learner: Any
 ) -> None:
-    first = example("digits", "first", training=STEADY, termination=ENDLESS)
+    first = example("digits", "first", learner=tiny_learner(seconds=1), termination=ENDLESS)
     spec = first["spec"]
     spec["learner"]["partitions"] = 3
     spec["selection"] = {"minLearners": 1}
@@ -60,7 +58,9 @@ def test_edits_take_effect_without_a_restart_and_a_kept_volume_is_gone_on_from(
     assert claim["metadata"].get("ownerReferences", []) == []
 
     # The volume is the second federation's now: it ends one round after those it finds.
-    second = example("digits", "second", training={**STEADY, "epochs": 1}, termination={"maxRounds": 1})
+    second = example(
+        "digits", "second", learner=tiny_learner(seconds=1), training={"epochs": 1}, termination={"maxRounds": 1}
+    )
     second["spec"]["learner"]["partitions"] = 3
     second["spec"]["learnerGroups"] = [GROUP]
     second["spec"]["controller"] = {"storage": {"existingClaim": "first-controller"}}

@@ -17,6 +17,7 @@ SMALL = {"requests": {"cpu": "10m", "memory": "64Mi"}}
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800, func_only=True)
+@pytest.mark.alone
 def test_twenty_federations_at_once(lab: Any, run: Run, example: Example) -> None:
     """Kernels are compiled in the image, so that twenty controllers start without a compiler each."""
     began = time.monotonic()

@@ -13,7 +13,7 @@ from tests.integration.controller.object_store import serving
 
 
 def test_the_model_and_its_lineage_reach_an_object_store(
-    cluster: Any, lab: Any, run: Callable[..., str], example: Callable[..., dict[str, Any]]
+    cluster: Any, lab: Any, run: Callable[..., str], example: Callable[..., dict[str, Any]], tiny_learner: Any
 ) -> None:
     if not cluster.is_ours:
         pytest.skip("whether pods of another cluster reach this machine is not known")
@@ -24,7 +24,9 @@ def test_the_model_and_its_lineage_reach_an_object_store(
         literals = [f"--from-literal={name}={value}" for name, value in store.environment().items()]
         lab.kubectl("create", "secret", "generic", "s3", "-n", lab.namespace, *literals)
         output = {"url": "s3://models/hospital", "secretRef": {"name": "s3"}}
-        name = run(example("breast-cancer", "output", output=output, termination={"maxRounds": 2}))
+        name = run(
+            example("breast-cancer", "output", learner=tiny_learner(), output=output, termination={"maxRounds": 2})
+        )
         status = lab.until_complete(name)
         uid = lab.federation(name)["metadata"]["uid"]
         folder = f"hospital/output-{uid[:8]}"

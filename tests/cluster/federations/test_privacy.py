@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import pytest
 
+
+@pytest.mark.alone
 def test_masked_updates_reach_the_accuracy_while_pods_are_killed(
     lab: Any, run: Callable[[dict[str, Any]], str], example: Callable[..., dict[str, Any]]
 ) -> None:

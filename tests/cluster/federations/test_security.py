@@ -55,10 +55,11 @@ print(json.dumps({
 
 
 def test_a_stolen_bundle_opens_nothing_and_a_new_pod_enrols_anew(
-    lab: Any, run: Callable[..., str], example: Callable[..., dict[str, Any]]
+    lab: Any, run: Callable[..., str], example: Callable[..., dict[str, Any]], tiny_learner: Any
 ) -> None:
     groups = [{"name": "hospital-a", "replicas": 2}, {"name": "hospital-b"}]
-    name = run(example("breast-cancer", "guarded", termination={"maxRounds": 100_000}, learnerGroups=groups))
+    learner, endless = tiny_learner(seconds=1), {"maxRounds": 100_000}
+    name = run(example("breast-cancer", "guarded", learner=learner, termination=endless, learnerGroups=groups))
     lab.until("a round", lambda: lab.status(name).get("currentRound", 0) >= 1)
     assert lab.condition(name, "Secured")[:2] == ("True", "MutualTls")
     learner, pod = "hospital-a-0", f"{name}-hospital-a-0"

@@ -18,9 +18,11 @@ Example = Callable[..., dict[str, Any]]
 STEADY = {"epochs": 25, "batchSize": 8, "learningRate": "0.05"}
 
 
-def test_a_run_goes_on_when_a_learner_and_then_the_controller_are_killed(lab: Any, run: Run, example: Example) -> None:
+def test_a_run_goes_on_when_a_learner_and_then_the_controller_are_killed(
+    lab: Any, run: Run, example: Example, tiny_learner: Any
+) -> None:
     last = 60
-    name = run(example("digits", "steady", training=STEADY, termination={"maxRounds": last}))
+    name = run(example("digits", "steady", learner=tiny_learner(seconds=1), termination={"maxRounds": last}))
     shown: list[int] = []
 
     def reached(number: int) -> bool:
@@ -48,7 +50,7 @@ def test_a_run_goes_on_when_a_learner_and_then_the_controller_are_killed(lab: An
     row = row_of(lab.kubectl("get", "mfed", name, "-n", lab.namespace))
     assert list(row) == ["NAME", "COMPLETE", "ROUND", "ROUNDS", "LEARNERS", "METRIC", "REASON", "AGE"]
     assert (row["COMPLETE"], row["ROUND"], row["ROUNDS"]) == ("True", str(last), str(last))
-    assert float(row["METRIC"]) > 0.5
+    assert float(row["METRIC"]) == last
 
 
 @pytest.mark.slow

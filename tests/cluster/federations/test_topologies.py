@@ -12,6 +12,7 @@ from helm_python import Chart, Config
 SMALL = {"requests": {"cpu": "20m", "memory": "64Mi"}, "limits": {"memory": "1Gi"}}
 
 
+@pytest.mark.alone
 def test_digits_with_two_aggregators_reaches_its_accuracy(
     lab: Any, run: Callable[[dict[str, Any]], str], example: Callable[..., dict[str, Any]]
 ) -> None:

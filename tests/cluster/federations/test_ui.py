@@ -19,9 +19,6 @@ from metisfl.api.access import token_headers
 SECONDS = 120
 """For a pod to come or go."""
 
-# Rounds of about a second.
-STEADY = {"epochs": 25, "batchSize": 8, "learningRate": "0.05"}
-
 
 class Page:
     """What the page's script asks for."""
@@ -44,9 +41,11 @@ class Page:
 
 
 @pytest.fixture
-def page(lab: Any, kubeconfig: Path, run: Callable[[dict[str, Any]], str], example: Any) -> Iterator[tuple[Page, str]]:
+def page(
+    lab: Any, kubeconfig: Path, run: Callable[[dict[str, Any]], str], example: Any, tiny_learner: Any
+) -> Iterator[tuple[Page, str]]:
     """The page of a federation that would train for long."""
-    name = run(example("digits", "watched", training=STEADY, termination={"maxRounds": 5000}))
+    name = run(example("digits", "watched", learner=tiny_learner(seconds=1), termination={"maxRounds": 5000}))
     command = [sys.executable, "-m", "metisfl", "ui", name, "-n", lab.namespace]
     environment = {**os.environ, "KUBECONFIG": str(kubeconfig)}
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as process:
