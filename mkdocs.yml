@@ -3,7 +3,9 @@ site_name: MetisFL operator
 site_description: Federated learning on Kubernetes
 docs_dir: docs
 site_dir: build/docs
-exclude_docs: /README.md
+exclude_docs: |
+  /README.md
+  /moved.md
 hooks: [hack/docs_links.py]
 theme:
   name: material
@@ -75,6 +77,7 @@ nav:
       - Simulation: training/simulation.md
   - Privacy:
       - Choosing a protection: privacy/overview.md
+      - MetisFL in a hospital: privacy/hospital.md
       - What leaves a site: privacy/what-leaves-a-site.md
       - What results can show: privacy/disclosure.md
       - Secure aggregation with masks: privacy/masks.md

@@ -3,7 +3,7 @@
 `GITHUB_SERVER_URL` and `GITHUB_REPOSITORY`, which GitHub's workflows have, say where that is. Without them such links
 become plain text.
 
-The addresses that docs/README.md lists as moved redirect.
+The addresses that docs/moved.md lists redirect.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 def on_env(env: Environment, config: MkDocsConfig, files: Files) -> Environment:
     """Write the redirects. A page that was split leads to the part with the requested heading, or else to the first."""
-    table = (ROOT / "docs" / "README.md").read_text(encoding="utf-8")
+    table = (ROOT / "docs" / "moved.md").read_text(encoding="utf-8")
     pages = {file.src_uri: file.page for file in files if file.page}
     for old, links in re.findall(r"^\| `(\S+)\.md` \|(.*)", table, re.MULTILINE):
         parts = [pages[target] for target in re.findall(r"\]\((\S+?)\)", links)]

@@ -2,6 +2,9 @@
 
 Each answer is stored before it is sent. The same question then gets the same answer, also after a restart, so the noise
 cannot be averaged out. Any other question is charged again.
+
+The histograms of metrics are not masked, so each has all the noise that its site needs. An evaluation that fails has
+been paid for.
 """
 
 from __future__ import annotations
