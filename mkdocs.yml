@@ -126,7 +126,6 @@ nav:
       - Cost of privacy: measurements/cost-of-privacy.md
   - Internals:
       - Architecture: internals/architecture.md
-      - Components: internals/components.md
       - State and failures: internals/state.md
       - The aggregation engine: internals/engine.md
       - Transport and wire format: internals/transport.md

@@ -1,4 +1,8 @@
-"""The schemes that hide updates, with one row of facts each. See docs/internals/components.md."""
+"""The schemes that hide updates, with one row of facts each.
+
+A spec's `scheme` says how updates are hidden, and its `noise` says who adds the noise of differential privacy
+(`metisfl/spec/noise.py`). The controller's package `conductor.summation` says how each scheme joins a round.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,9 @@ if the learner is up to date. The learner repeats the request until it has reach
 
 Each difference is encoded once. The controller keeps the latest ones while together they cost less than the whole
 model, counting 1 MiB for each round trip.
+
+That is 2 differences for a model of 4 MB, 5 for 40 MB, and never more than 7. A learner whose checksum fails downloads
+the whole model. With protocol Asynchronous, a download that takes longer than two versions may give the version itself.
 """
 
 from __future__ import annotations

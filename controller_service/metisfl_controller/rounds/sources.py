@@ -1,4 +1,8 @@
-"""Decides when a round is due: a federation runs its own rounds, and a group runs those that its parent requests."""
+"""Decides when a round is due: a federation runs its own rounds, and a group runs those that its parent requests.
+
+An aggregator sends its group's controller (`spec.parent`) a model with `POST /v1/rounds`. That model is stored as the
+next version, and one round is trained from it.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 The controller may choose each training after it has seen the earlier ones. The guarantee holds for such choices if the
 budget is enforced at one order, which is fixed before anything is released (Feldman and Zrnic 2021, arXiv 2008.11193).
+
+The reported ε is the smallest over all orders, as in other tools.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ Each object has its own AES-256-GCM key, derived from the model key and the rand
 model's flat buffer are encrypted as one record, with the record's number as nonce and the digest of the model's layout
 as associated data. The layout determines the length. So records cannot be changed, reordered, dropped or taken from
 another object, and the label, which says what the object is, cannot be separated from the values.
+
+An object is bound to its federation and round. An update also names its task, its weight, and the digest of the model
+that it was trained from.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@ error is at most c / (2 L) · contributors / Σ f.
 
 Sums take half of what 32 bits hold. If a mask is left over, each value is random, and half of them are out of range. So
 `restore` notices it in any model of more than a few parameters.
+
+If `train()` reports more examples than the learner has, as Flower's clients do, updates are sent twice in one round,
+and the bound of the error doubles. With FedNova, it is multiplied by the mean number of local steps, accumulated with
+`localMomentum` if that is set.
 """
 
 from __future__ import annotations

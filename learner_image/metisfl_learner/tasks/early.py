@@ -7,6 +7,8 @@ controller see ordinary results.
 
 Tensors that are not trained are sent as the training has left them, because v + u could be a negative variance. But the
 next training starts from v + u for these, too. Otherwise, k-means would never see the centres of other sites.
+
+Integers keep the site's own values.
 """
 
 from __future__ import annotations
