@@ -1,5 +1,10 @@
 """Adds to a training task what the learner would otherwise have to ask for: a small model, and the grant for its
-upload. Each saves a round trip, and the messages that it takes."""
+upload. Each saves a round trip, and the messages that it takes.
+
+A learner needs the capability `Attachments`. With the grant, it starts its first attempt to upload at once, and sends
+an upload of up to 1 MiB as one message. Attachments occupy gRPC's buffers, so the memory budget limits the number of
+tasks that have them.
+"""
 
 from __future__ import annotations
 

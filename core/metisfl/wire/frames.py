@@ -9,6 +9,14 @@ order, or with fields of a later version, are parsed by protobuf.
 A section is divided into blocks of CHUNK_BYTES, the last of which may be shorter, and each is sent as one chunk. The
 checksum of the section is computed from the checksums of its blocks, so that each byte is hashed only once. Blocks can
 be compressed separately. Offsets and checksums refer to the uncompressed data.
+
+With codec Float32, a byte is copied in these steps. Those in brackets happen inside grpcio and the kernel.
+
+    upload, learner       into the chunk's message [into gRPC's slices, into the socket]
+    upload, controller    [out of the socket, into a growing buffer, into Python's bytes] into the staging slot
+    fold                  none
+    download, controller  into chunk messages, once for each version [into gRPC's slices and the socket, per learner]
+    download, learner     [out of the socket, into a growing buffer, into Python's bytes] into the model's buffer
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The gradients of DP-SGD for a module: clipped for each example or person, added up, and with noise."""
+"""The gradients of DP-SGD for a module: clipped for each example or person, added up, and with noise.
+
+Before its first task, a learner compares Opacus's gradients with those that it computes for a few examples, one at a
+time. If they differ, for example because the model mixes the examples of a batch, it trains one example at a time.
+"""
 
 from __future__ import annotations
 
