@@ -1,6 +1,8 @@
 """The sums that decide whether a regression may be fitted: the steps of `metisfl.disclosure.span`, and under masks the
 sites behind each combination of columns. They come before the fit, because sites see its coefficients.
 
+A model that is stratified by site is searched a second time, `within` the sites.
+
 The question's `review` is the number of the step. A design has the shape (columns, rows), and begins with a constant.
 """
 
@@ -21,7 +23,7 @@ _SITES = _PROBES + span.MAX_STEPS
 _DIRECTIONS = f"{sites.PREFIX}directions"
 
 START = {"review": _GRAM}
-STATE = ("review", "basis", "sizes", "rows", "suspects")
+STATE = ("review", "basis", "sizes", "rows", "suspects", "within")
 """The arrays of a question that belong to the review."""
 
 
@@ -33,14 +35,20 @@ class Finding:
     of_sites: bool
 
 
-def contribute(design: Floats, question: Question, min_count: int, *, stratified: bool = False) -> dict[str, ArrayLike]:
-    """`stratified`: the model only compares the rows of a site with each other."""
+def contribute(
+    design: Floats, question: Question, min_count: int, *, stratified: bool = False, has_events: bool = True
+) -> dict[str, ArrayLike]:
+    """`stratified`: the model only compares the rows of a site with each other, and only if the site `has_events`."""
     step = int(question.checked("review", (), 0, _SITES))
+    if "within" in question:
+        design = np.vstack([design[:1], span.within_site(design[1:]) * has_events])
     if step == _GRAM:
         return {"gram": triangle(design @ design.T)}
     z = _matrix(question, "basis", len(design), len(design)) @ design
     if step == _SITES:
-        return {_DIRECTIONS: sites.directions(z - z.mean(axis=1, keepdims=True) if stratified and z.size else z)}
+        if stratified:
+            z = z - z.mean(axis=1, keepdims=True) if has_events else z[:, :0]
+        return {_DIRECTIONS: sites.directions(z)}
     gram = {"gram": triangle(z @ z.T)}
     if step == _LEVERAGES:
         return {**gram, "leverages": triangle(span.leverage_gram(z))}
@@ -48,11 +56,9 @@ def contribute(design: Floats, question: Question, min_count: int, *, stratified
     return {**gram, **span.probe(z, suspects, int(question.checked("rows", (), 1)), min_count)}
 
 
-def counts_sites(question: Question) -> bool:
-    return int(question["review"]) == _SITES
-
-
-def advance(question: Question, totals: Arrays, min_count: int, min_sites: int) -> Question | Finding | None:
+def advance(
+    question: Question, totals: Arrays, min_count: int, min_sites: int, *, stratified: bool = False
+) -> Question | Finding | None:
     """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`."""
     step, rows = int(question["review"]), int(totals["rows"])
     if step == _SITES:
@@ -71,6 +77,8 @@ def advance(question: Question, totals: Arrays, min_count: int, min_sites: int) 
         suspects = span.moved(question["suspects"], totals["pulls"], gram, rows, min_count)
     if len(suspects) and step + 1 < _SITES:
         return question.replace(review=step + 1, suspects=suspects)
+    if stratified and "within" not in question:
+        return question.replace(review=_GRAM, within=1)
     # Sites come last, because a few rows are also at a few sites, and no consent would help.
     return question.replace(review=_SITES) if min_sites > 1 else None
 

@@ -252,9 +252,9 @@ class Regression(BuiltIn):
     def _review_sums(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         design, is_stratified = self._reviewed(rows, question), not self.has_intercept
         sums = self._cell_counts(design[: self._width], self.outcome(rows)) if "basis" not in question else {}
-        if is_stratified and design_review.counts_sites(question) and not self.outcome(rows).any():
-            design = design[:, :0]  # A stratum without events adds nothing to the fit.
-        return sums | design_review.contribute(design, question, self.table.min_count, stratified=is_stratified)
+        return sums | design_review.contribute(
+            design, question, self.table.min_count, stratified=is_stratified, has_events=bool(self.outcome(rows).any())
+        )
 
     def _cell_counts(self, design: Floats, outcome: Floats) -> dict[str, ArrayLike]:
         """The rows without and with an event in each cell, unless the site alone has more cells than a saturated model.
@@ -272,7 +272,9 @@ class Regression(BuiltIn):
     def _review(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         found = None
         if self.masked:  # Otherwise, each site has reviewed its own rows in `check`.
-            found = design_review.advance(question, totals, self.table.min_count, int(question[MIN_SITES]))
+            found = design_review.advance(
+                question, totals, self.table.min_count, int(question[MIN_SITES]), stratified=not self.has_intercept
+            )
         if "cell_counts" in totals and (problem := self._small_cell(totals)) is not None:
             return self.result(totals, [problem])
         if found is None:

@@ -46,6 +46,19 @@ def basis_of(gram: _Floats, rows: int) -> _Floats:
     return basis
 
 
+def within_site(columns: _Floats) -> _Floats:
+    """A site's columns less their mean in the half of its rows that has the least leverage. A combination that is
+    constant at the site but for a few rows is then 0 in all others, which the mean of all rows would not achieve."""
+    if not columns.size:
+        return columns
+    shifted = columns - columns[:, :1]  # A constant becomes exactly 0.
+    centred = shifted - shifted.mean(axis=1, keepdims=True)
+    leverages = (centred * (np.linalg.pinv(centred @ centred.T, _COLLINEAR, hermitian=True) @ centred)).sum(axis=0)
+    usual = np.argsort(leverages, kind="stable")[: (len(leverages) + 1) // 2]
+    shifted = columns - columns[:, usual[:1]]
+    return np.asarray(shifted - shifted[:, usual].mean(axis=1, keepdims=True))
+
+
 def leverage_gram(z: _Floats) -> _Floats:
     """A site's part of Σ hᵢ·zᵢ·zᵢᵀ, times the number of all rows."""
     return np.asarray((z * np.square(z).sum(axis=0)) @ z.T)

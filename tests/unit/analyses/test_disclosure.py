@@ -67,6 +67,31 @@ def test_cox_counts_only_the_sites_within_which_a_term_varies():
     assert reasons(result) == {"FewSites": ["dose"]}
 
 
+@pytest.mark.parametrize("few", [1, 4, 10, 30])
+@pytest.mark.parametrize("with_age", [0, 1], ids=["column", "combination"])
+def test_cox_is_not_fitted_if_a_few_rows_differ_from_the_constant_of_their_site(few, with_age):
+    frame = patients(300)
+    frame["dose"] = 50.0 * frame.site + (frame.index < few) * (5 + frame.index % 3) + with_age * frame.age
+    result = run(frame, type="Cox", time="time", event="died", terms=["age", "arm", "dose"])
+    assert reasons(result) == ({"FewRowsDominate": ["age", "dose"][1 - with_age :]} if few < 11 else {})
+
+
+def test_for_cox_the_rows_of_a_site_without_events_hide_no_others():
+    frame = patients()
+    frame["died"] *= frame.site > 0
+    frame["dose"] = frame.dose.where((frame.site == 0) | (frame.index < 5), 1.0)
+    result = run(frame, type="Cox", time="time", event="died", terms=["age", "dose"])
+    assert reasons(result) == {"FewRowsDominate": ["dose"]}
+
+
+@pytest.mark.parametrize("min_sites", [1, 3])
+def test_cox_keeps_its_other_terms_beside_one_that_is_constant_at_each_site(min_sites):
+    frame = patients().assign(beds=lambda each: 100.1 + 37.3 * each.site)
+    result = run(frame, min_sites=min_sites, type="Cox", time="time", event="died", terms=["age", "beds"])
+    assert reasons(result) == {"Collinear": ["beds"]}
+    assert result.terms[0].estimate == pytest.approx(0.03, abs=0.01)
+
+
 def total_of(answers):
     return Summands(tuple(map(sum, zip(*(each.wide for each in answers), strict=True))), sum(e.counts for e in answers))
 
