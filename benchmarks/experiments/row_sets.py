@@ -5,12 +5,29 @@ python -m benchmarks.experiments.row_sets
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import product
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.sites.row_history import RecordedSet
+
 SITES, STUDIES, COLUMNS, MIN_COUNT = 200, 20, 20, 11
+
+
+class _Set(NamedTuple):
+    rows: NDArray[np.bool_]
+    entry: RecordedSet
+
+    @classmethod
+    def of(cls, rows: NDArray[np.bool_], columns: Iterable[int], *, is_part: bool = False) -> _Set:
+        return cls(rows, RecordedSet("", "", "", "", 0, "", "", tuple(map(str, columns)), is_part))
+
+    def is_similar(self, other: _Set) -> bool:
+        """This is the whole rule for a file that does not change and has one row for each person."""
+        return self.entry.is_compared_with(other.entry) and 0 < np.count_nonzero(self.rows != other.rows) < MIN_COUNT
 
 
 def refused(seed: int, rows: int, *, complete: bool) -> list[bool]:
@@ -20,15 +37,15 @@ def refused(seed: int, rows: int, *, complete: bool) -> list[bool]:
     present = holes.random((COLUMNS, rows)) >= random.uniform(0, 0.15, (COLUMNS, 1)) * (
         random.random((COLUMNS, 1)) < 0.5
     )
-    recorded, outcomes = list[NDArray[np.bool_]](), []
+    recorded, outcomes = list[_Set](), []
     for _ in range(STUDIES):
         chosen = random.permutation(COLUMNS)[: random.integers(3, 8)]
         # The second model adjusts for more than the first.
         needed = [chosen] if complete else [chosen[1:2], chosen[:2], chosen]
-        sets = [np.asarray(present[columns].all(axis=0)) for columns in needed]
-        # This is the whole rule for a file that does not change and has one row for each person.
+        sets = [_Set.of(present[columns].all(axis=0), columns) for columns in needed]
+        sets += [_Set.of(sets[0].rows & present[each], [each], is_part=True) for each in chosen if not complete]
         pairs = ((other, own) for index, own in enumerate(sets) for other in (*sets[:index], *recorded))
-        outcomes.append(any(0 < np.count_nonzero(other != own) < MIN_COUNT for other, own in pairs))
+        outcomes.append(any(own.is_similar(other) for other, own in pairs))
         recorded += [] if outcomes[-1] else sets
     return outcomes
 

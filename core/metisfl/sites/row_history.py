@@ -44,6 +44,20 @@ class RecordedSet:
 
     snapshot: str
     bitmap: str
+    columns: tuple[str, ...] = ()
+    """Those that are summed over exactly these rows."""
+
+    is_part: bool = False
+    """The rows of one column, which are fewer than those of its analysis."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "columns", tuple(self.columns))  # JSON gives a list.
+
+    def is_compared_with(self, other: RecordedSet) -> bool:
+        """The rows of one column can only be subtracted from another sum of that column. Only one variant is used."""
+        if self.is_part or other.is_part:
+            return not set(self.columns).isdisjoint(other.columns)
+        return self.definition != other.definition or self.variant == other.variant
 
 
 @dataclass(frozen=True)

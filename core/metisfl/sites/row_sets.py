@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple, TypeAlias
 
@@ -34,6 +34,12 @@ class UsedRows:
 
     sets: Mapping[str, Sequence[RowSet]]
     """By analysis. There are several if the site cannot tell which of them an analysis uses."""
+
+    columns: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By analysis: the columns that it reads."""
+
+    of_columns: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
+    """By analysis and column: its rows, if the analysis sums over fewer of them than its set has."""
 
 
 @dataclass(frozen=True, eq=False)

@@ -7,7 +7,7 @@ import hmac
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from itertools import groupby
+from itertools import chain, groupby
 from typing import NamedTuple
 
 import numpy as np
@@ -39,8 +39,8 @@ class _Similar(NamedTuple):
         how = f"differ by {persons}" if self.difference.is_certain else f"may differ by only {persons}"
         why = "" if self.difference.is_certain else ", as rows of the file have changed"
         return (
-            f"the rows of analysis {self.own.analysis} of study {self.own.study} {how} from those of analysis "
-            f"{self.other.analysis} of study {self.other.study}{why}; together, the results can show their values"
+            f"the rows of {_in_words(self.own)} {how} from those of {_in_words(self.other)}{why}; together, the "
+            "results can show their values"
         )
 
 
@@ -53,7 +53,8 @@ class _Study:
         self.rows: dict[RecordedSet, RowSet] = {}
         content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
         sets = {name: [rows[order] for rows in some] for name, some in used.sets.items()}
-        for rows in (rows for some in sets.values() for rows in some):
+        parts = {name: {c: rows[order] for c, rows in some.items()} for name, some in used.of_columns.items()}
+        for rows in chain(*sets.values(), *(some.values() for some in parts.values())):
             content.update(np.packbits(rows).data)
         self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
         """Names the study for `rowSetExceptions`. It changes with the analyses and with the site's rows. It does not
@@ -62,9 +63,13 @@ class _Study:
         run = _digest(terms.federation_uid + self.exception)
         for entry in read_analyses(terms.analyses):
             definition = _digest(entry.model_dump_json(exclude={"name"}))
-            # A site without rows for an analysis adds zeros.
-            for variant, rows in ((at, rows) for at, rows in enumerate(sets[entry.name]) if rows.any()):
-                self.rows[RecordedSet(terms.federation, run, entry.name, definition, variant, "", "")] = rows
+            own = parts.get(entry.name, {})
+            columns = tuple(name for name in used.columns.get(entry.name, ()) if name not in own)
+            whole = RecordedSet(terms.federation, run, entry.name, definition, 0, "", "", columns)
+            self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[entry.name])}
+            self.rows |= {replace(whole, columns=(name,), is_part=True): rows for name, rows in own.items()}
+        # A site without rows for an analysis adds zeros.
+        self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
 
     def unrecorded(self, history: RowHistory, analysis: str | None) -> list[RecordedSet]:
         """The sets of one analysis or all. One that is recorded was judged before a restart, or by another learner of
@@ -77,8 +82,7 @@ class _Study:
         found: dict[str, _Similar] = {}
         for comparison, other, rows, later in self._others(sets, history) if sets else ():
             for own in later:
-                is_alternative = own.definition == other.definition and own.variant != other.variant
-                if own.analysis in found or is_alternative:
+                if own.analysis in found or not own.is_compared_with(other):
                     continue
                 if difference := comparison.small_difference(rows, self.rows[own], min_count):
                     found[own.analysis] = _Similar(own, other, difference)
@@ -91,7 +95,7 @@ class _Study:
         comparison = Comparison(self.snapshot, self.snapshot)
         for index, other in enumerate(sets):
             yield comparison, other, self.rows[other], sets[index + 1 :]
-        distinct = {(each.snapshot, each.bitmap, each.definition, each.variant): each for each in history.sets}
+        distinct = {replace(each, study="", run="", analysis=""): each for each in history.sets}
         for name, others in groupby(sorted(distinct.values(), key=_snapshot_of), _snapshot_of):
             snapshot = history.snapshot(name)
             comparison = Comparison(snapshot, self.snapshot)
@@ -205,6 +209,11 @@ class SimilarRows:
                 self._log.warning("%s. The rows of this study are not recorded, nor compared with earlier ones", error)
                 self._record = None
         return action(self._in_memory)
+
+
+def _in_words(recorded: RecordedSet) -> str:
+    column = f"column {recorded.columns[0]} in " if recorded.is_part else ""
+    return f"{column}analysis {recorded.analysis} of study {recorded.study}"
 
 
 def _snapshot_of(recorded: RecordedSet) -> str:

@@ -17,7 +17,7 @@ from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
 from metisfl.entrypoints import explain
 from metisfl.host.files import write_text
 from metisfl.sites.row_sets import RowSet, UsedRows
-from metisfl.spec.analyses import AnalysisSpec
+from metisfl.spec.analyses import AnalysisSpec, AnalysisType
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
@@ -66,6 +66,17 @@ class _Selection:
         if type(analysis).used is Analysis.used:
             # Its code does not say which rows it uses, and most code leaves out those with a missing value.
             found.append(rows.complete(*analysis.columns))
+        return self._in_split(found)
+
+    def of_columns(self, analysis: Analysis) -> dict[str, RowSet]:
+        """For a Table, which leaves out missing values column by column: the rows of each column that has any."""
+        if analysis.spec.type is not AnalysisType.TABLE:
+            return {}
+        used = analysis.used(rows := self.rows(analysis))
+        present = {name: used & rows.complete(name) for name in analysis.columns}
+        return {name: self._in_split([each])[0] for name, each in present.items() if (each != used).any()}
+
+    def _in_split(self, found: Sequence[RowSet]) -> list[RowSet]:
         sets = np.zeros((len(found), len(self.kept)), np.bool_)
         sets[:, self.kept] = found
         return list(sets)
@@ -115,7 +126,16 @@ class AnalysedRows:
         asked = read_asked(question)
         with _confidential():
             if self._used_rows is None:
-                self._used_rows = UsedRows(*self._digests, {name: self._sets_of(name) for name in self._analyses})
+                self._used_rows = UsedRows(
+                    *self._digests,
+                    {name: self._sets_of(name) for name in self._analyses},
+                    {name: each.columns for name, each in self._analyses.items()},
+                    {
+                        name: self._whole.of_columns(each)
+                        for name, each in self._analyses.items()
+                        if name not in self._unknown_rows
+                    },
+                )
             if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
                 raise self._unknown_rows[asked.analysis]
             return self._answer_census() if isinstance(asked, Census) else self._answer_step(asked)

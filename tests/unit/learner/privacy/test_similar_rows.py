@@ -150,6 +150,18 @@ def test_a_study_is_refused_before_any_result_and_leaves_no_rows_behind(site):
     site.run(*analyses, analysedRows="Complete")
 
 
+def test_a_column_of_a_table_is_compared_with_other_sums_of_that_column(site):
+    frame = patients()
+    site.save(frame.assign(twelve=frame.age.mask(frame.index < 12)))
+    baseline = {"name": "baseline", "type": "Table", "columns": ["income", "eleven", "one"]}
+    for _ in range(2):
+        site.run(baseline)
+    site.run(total("income"))
+    site.refuses(total("eleven", "twelve"))
+    assert "differ by 1 person from those of column eleven in analysis baseline" in site.told[0]
+    site.run(total("twelve"))
+
+
 def test_a_controller_cannot_avoid_the_rule_by_leaving_out_the_census_or_with_its_min_count(site):
     answer = site.join(total("income"), total("one"), minCount=1)
     answer(0)
