@@ -249,6 +249,7 @@ class SiteFolder:
         file, known = LedgerFile(self.root / journal.FILE), {entry.key for entry in kept}
         for entry in (*earlier, *due, *entries):
             if entry.key not in known:
+                known.add(entry.key)
                 file.append(entry.kind, entry.model_dump(mode="json", exclude_defaults=True, exclude={"kind"}))
         for study in studies:
             if (decision := study.in_force) is None:

@@ -34,6 +34,7 @@ class Event(StrEnum):
     REFUSED = "refused"
     CLEANED = "cleaned"
     LIMIT = "limit"
+    SIMILAR_ROWS = "similarRows"
 
 
 OBJECTIONS = (Event.DECLINED, Event.LEFT, Event.REVOKED)

@@ -5,15 +5,20 @@ from __future__ import annotations
 import json
 import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime
 
 from metisfl.host.files import write_private
 from metisfl.offers import OfferError
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.journal import DECISIONS, Entry, Event
+from metisfl.offers.learners import records
 from metisfl.offers.offer import SHORT_DIGEST
 from metisfl.offers.settings import Site
+from metisfl.sites.budget_file import RecordError
+from metisfl.sites.record import Record
+from metisfl.sites.row_history import RowHistory
 
 _SECONDS = 30
 _ANSWERS = (*DECISIONS, Event.WAITING, Event.WITHDRAWN)
@@ -38,6 +43,22 @@ def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | 
     about = {"study": entry.name, "id": entry.study, "digest": entry.offer[:SHORT_DIGEST]} if entry.study else {}
     when = {"time": entry.at.isoformat(timespec="seconds")} if entry.at else {}
     return {"event": entry.kind, "site": site, "dataset": entry.dataset, **about, **when, "text": f"{site}: {text}"}
+
+
+def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry]:
+    """One entry for each time that a study has used, or asked for, nearly the rows of another analysis. The names of
+    analyses are free text, and only `site show` has them. Raises OfferError."""
+    try:
+        history = RowHistory.read(Record(records(folder), site.spec.policy(dataset).dataset)) or RowHistory()
+    except RecordError as error:
+        raise OfferError(str(error)) from error
+    offered = {study.name for study in folder.studies()[0]} if history.notices else set()
+    for time, name, outcome in ((each.time, each.study, each.outcome) for each in history.notices):
+        # `metisfl join` shares the record, and there the controller chooses any name.
+        study, see = (f"the study {name}", f"site show {name}") if name in offered else ("a study", "ledger")
+        text = f"{study} has nearly the rows of another analysis of {dataset}, and was {outcome}; see: metisfl {see}"
+        key = f"{dataset} similar rows of {study} {outcome} {time}"
+        yield Entry(kind=Event.SIMILAR_ROWS, key=key, at=datetime.fromisoformat(time), dataset=dataset, text=text)
 
 
 def deliver(folder: SiteFolder, site: Site) -> None:

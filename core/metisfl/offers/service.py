@@ -261,6 +261,9 @@ class Service:
             with self._reporting(f"limits of {dataset}"):
                 if entries := list(limits.nearly_spent(self._folder, site, dataset, datetime.now(UTC))):
                     self._folder.record(entries=entries)
+            with self._reporting(f"row sets of {dataset}"):
+                if entries := list(notices.similar_rows(self._folder, site, dataset)):
+                    self._folder.record(entries=entries)
         with self._reporting("spec.notify"):
             notices.deliver(self._folder, site)
 

@@ -11,6 +11,7 @@ from metisfl.offers.learners import records
 from metisfl.offers.statement import statement_of
 from metisfl.sites.ledger import LedgerFile
 from metisfl.sites.record import Record
+from metisfl.sites.row_history import Notice, RowHistory
 from metisfl.spec import parse_federation
 from metisfl.spec.table import TableSpec
 from metisfl_learner.commands.site_table import problems
@@ -129,6 +130,23 @@ def test_the_steward_hears_of_each_event_once_also_after_the_command_has_failed(
     assert [(event["event"], event.get("study")) for event in events] == expected
     assert events[-2]["text"] == "site-a: maxTrainings of data set values is nearly spent: 4 of 5 used"
     assert "Lovelace" not in text
+
+
+def test_the_steward_hears_once_of_similar_rows_without_the_free_text_of_a_study(staged):
+    stage = staged(notify=["sh", "-c", "cat >> events"])
+    stage.accept(stage.receive("one"))
+    with RowHistory.locked(Record(records(stage.folder), "values")) as history:
+        history.notices += [
+            Notice("2027-03-01T09:30:00+00:00", name, "answered", MARKUP) for name in ("one", "one", MARKUP)
+        ]
+        history.save()
+    for _ in range(2):
+        stage.service.attend()
+    events = map(json.loads, (stage.folder.root / "events").read_text().splitlines())
+    text = "site-a: {} has nearly the rows of another analysis of values, and was answered; see: metisfl {}"
+    expected = [text.format("the study one", "site show one"), text.format("a study", "ledger")]
+    assert [event["text"] for event in events if event["event"] == "similarRows"] == expected
+    assert "one: " in stage.command("report")
 
 
 def test_a_missing_file_is_named_and_is_not_approved_automatically(staged):
