@@ -40,6 +40,7 @@ _FROM_CODE_OR_SETTINGS = {
 }
 _FROM_MACHINE_OR_FILES = {
     "BudgetRecordLost",
+    "DatasetShared",
     "GpuNotUsed",
     "LearnerStateAhead",
     "LearnerStateLost",
@@ -73,6 +74,7 @@ ABOUT_VALUES = frozenset(
         "IntegersRounded",
         "LocalBaselineFailed",
         "LossInMicroBatches",
+        "PersonsNotCounted",
         "RowsDropped",
         "ScalerDoesNotFit",
         "SiteDifferencesIgnored",

@@ -465,7 +465,8 @@ class Conductor:
         message = task_message(command, self.federation.spec, self.clock())
         message.uncommitted.extend(self.validator.uncommitted(command.task.learner))
         if command.task.kind is Kind.TRAIN:
-            self.privacy.fill(message, command.task.learner, self.federation.spec.termination.max_rounds)
+            rounds = self.federation.spec.termination.max_rounds
+            self.privacy.fill(message, command.task.learner, rounds, self.connections.has_stream)
         if command.evaluate:
             self.privacy.evaluates(command.task.base_version, command.task.learner)
         self.requests.fill(message, command.task.kind)

@@ -218,6 +218,9 @@ class Connections:
     def is_connected(self, learner: Learner) -> bool:
         return learner.id in self._streams
 
+    def has_stream(self, name: str) -> bool:
+        return name in self._streams
+
     def send(self, learner: str, task: pb.Task) -> None:
         """Nothing is sent to a learner without a stream. It receives its task when it opens one."""
         stream = self._streams.get(learner)

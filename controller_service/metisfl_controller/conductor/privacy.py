@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -144,14 +144,20 @@ class PrivacyAccount:
             self.cannot_know("rows have moved between training and evaluation, and may have paid for both")
         if WarningReason.BUDGET_RECORD_LOST in reasons:
             self.cannot_know("a learner has lost a part of the record of what its rows have cost")
+        if WarningReason.DATASET_SHARED in reasons:
+            self.cannot_know("several learners use one data set, whose rows pay for each of them")
         if WarningReason.EARLIER_PRIVACY_UNKNOWN in reasons:
             self.cannot_know("the group behind an aggregator may have spent more than it reports")
 
-    def fill(self, task: pb.Task, learner: str, rounds: int) -> None:
+    def fill(self, task: pb.Task, learner: str, rounds: int, is_connected: Callable[[str], bool]) -> None:
         """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
         if not self.noise.facts.at_learners:
             return
         self._spenders.has_begun = True
+        if not all(map(is_connected, self._spenders.earlier_names(learner))):
+            self.cannot_know(
+                "a learner that joined late may replace one that is gone, and has not reported its last training"
+            )
         task.privacy.rounds = rounds
         task.privacy.reported_epsilon = self._spenders[learner].epsilon
         if (known := self._known_of(learner)).any():

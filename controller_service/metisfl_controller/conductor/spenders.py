@@ -6,6 +6,7 @@ site from a new one, so every learner that could be such a site begins with the 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from metisfl.spec import FederationSpec
@@ -23,6 +24,8 @@ class Spenders:
         self._known: dict[str, Spender] = {}
         self._groups: set[str] = set()
         self._unsaved: dict[str, Spender] = {}
+        self._earlier_names: dict[str, set[str]] = {}
+        """For each learner that this process saw join late: the names that it may have had."""
         self.has_begun = False
         """Whether a learner may have spent anything on a task."""
 
@@ -45,13 +48,21 @@ class Spenders:
         # The learners of these groups keep their names, so their rows cannot return under another one.
         named = {group.name for group in spec.learner_groups if not group.external}
         is_late = self.has_begun and not self._groups <= named
+        if is_late:
+            self._earlier_names[learner] = {name for name in self._known if _group_of(name) not in named}
         if is_late or any(group.external for group in spec.training_groups):
             self._set(learner, Spender(is_late=is_late))
         return is_late
 
     def reported(self, learner: str, epsilon: float) -> None:
+        for names in self._earlier_names.values():
+            names.discard(learner)  # It still has its state directory.
         if epsilon > self[learner].epsilon:
             self._set(learner, replace(self[learner], epsilon=epsilon))
+
+    def earlier_names(self, learner: str) -> Iterator[str]:
+        """The learners that it may replace: none of them has reported since it joined."""
+        return iter(self._earlier_names.get(learner, ()))
 
     def may_have_spent(self, learner: str) -> bool:
         """Whether its rows may have been used already."""

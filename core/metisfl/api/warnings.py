@@ -153,9 +153,13 @@ class WarningReason(StrEnum):
     rows. It says which rows it uses."""
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
+    PERSONS_NOT_COUNTED = "PersonsNotCounted"
+    """A site's persons have several rows, so a number in the statistics can rest on fewer than minCount persons."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner's state directory was lost or restored from a backup, and the controller's record cannot replace all of
     it. The reported ε is then a lower bound."""
+    DATASET_SHARED = "DatasetShared"
+    """Several learners have the same dataset in their policies. The reported ε is then a lower bound."""
     NOISE_RAISED = "NoiseRaised"
     """The rest of a site's own privacy budget needs more noise than the federation's settings."""
     METRICS_WITHHELD = "MetricsWithheld"

@@ -3,7 +3,7 @@
 It consists of `NAME.json`, with ε, and `NAME.counts`. They are two files because earlier releases rewrite the first,
 and would drop anything else in it. Everything is stored by the state directory that has spent it. A state directory's
 own files can therefore be added to the record any number of times, and count once. `NAME.sets` has the rows of
-analyses (`row_history`).
+analyses (`row_history`), and `NAME.shared` what each learner has spent in each federation.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, get_args
 
+from metisfl.differential_privacy.accountant import Divergences
 from metisfl.sites import budget_file, ledger
 from metisfl.sites.budget_file import Account, BudgetFile, RecordError, largest, read_checked, write_checked
 from metisfl.variables import LearnerVariable
@@ -101,6 +102,15 @@ class Record:
         """Accounts with different names add up. A controller chooses the UID of its federation, and can give it to
         several learners. The UID that the members of a group share was chosen at the site."""
         return federation if member else f"{federation}/{source}"
+
+    def share(self, federation: str, source: str, order: float, cost: Divergences) -> Divergences:
+        """Add a cost of the state directory `source`. Returns what all learners of the data set have spent in this
+        federation. Unlike `budget`, this counts whether or not a policy limits ε."""
+        file = BudgetFile(self.budget.path.with_suffix(".shared"))
+        with file.locked() as accounts:
+            spent = {each.member: each.divergences for each in accounts if each.federation == federation}
+            file.save(Account(federation, source, order, spent.get(source, 0) + cost))
+        return sum(spent.values(), cost)
 
     def counts(self) -> Counter[str]:
         return sum(self._counts().values(), Counter())

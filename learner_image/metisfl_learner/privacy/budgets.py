@@ -159,12 +159,14 @@ class SiteBudget:
 
 
 class Budgets:
-    """The budgets of one learner. Raises FatalError if a file is damaged."""
+    """The budgets of one learner. `dataset`: a record in which other learners of the federation may count, too. Raises
+    FatalError if a file is damaged."""
 
-    def __init__(self, state_dir: Path, site: SiteBudget | None = None) -> None:
+    def __init__(self, state_dir: Path, site: SiteBudget | None = None, dataset: SiteRecord | None = None) -> None:
         self.state_dir = state_dir
         self._file = BudgetFile(state_dir / FILE)
         self._site = site
+        self._dataset = dataset or SiteRecord()
         with fatal_if_unusable():
             self._file.read()
 
@@ -200,9 +202,26 @@ class Budgets:
             self._file.save(
                 Account(steps.account(terms.federation_uid), "", after.order, after.spent, terms.protected_person)
             )
+            self._compare_with_dataset(terms, steps, noise, after, warn)
         if noise > _NOTICEABLE * planned:
             warn("NoiseRaised", "the rest of the site's own privacy budget needs more noise than the federation's")
         return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent))
+
+    def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:
+        """The controller reports the largest ε of any learner, which is too low if several have the same rows. `own`
+        includes what a learner has taken over from its earlier name, so that alone causes no warning."""
+        # Policies without a name share one record, whatever their data.
+        if (record := self._dataset.record) is None or record.dataset is None:
+            return
+        assert own.order is not None
+        cost = divergences(steps.rate, noise, steps.count)
+        spent = record.share(steps.account(terms.federation_uid), self._dataset.source, own.order, cost)
+        if is_behind(own.spent_epsilon, replace(own, spent=spent).spent_epsilon):
+            warn(
+                "DatasetShared",
+                "several learners of this federation have used the site's data set, so it may have cost more than the "
+                "reported ε; run one learner, or give each part of the data its own dataset in the policy",
+            )
 
 
 def is_behind(recorded: float, reported: float) -> bool:

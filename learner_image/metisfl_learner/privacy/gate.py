@@ -294,7 +294,7 @@ class Gate:
             return []
         assert self._terms is not None
         assert self._budgets is not None
-        if (sums := NoisyAnswers(self._terms, self._budgets, self.ledger).metrics(model, histogram)) is None:
+        if (sums := NoisyAnswers(self._terms, self._budgets, self.ledger, warn).metrics(model, histogram)) is None:
             warn("MetricsWithheld", "the privacy budget of the held-out examples is spent; see evaluatedVersions")
         return [] if sums is None else [sums]
 

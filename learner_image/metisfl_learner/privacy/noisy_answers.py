@@ -25,6 +25,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import largest, read_checked, write_checked
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sums import SumError, Summands
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.budgets import Answer, Budgets, Steps
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import fatal_if_unusable
@@ -46,6 +47,7 @@ class NoisyAnswers:
     terms: Terms
     budgets: Budgets
     ledger: Ledger
+    warn: Warn
 
     def statistics(self, question: PrivateQuestion, exact: Summands) -> Summands:
         """Raises SumError if the federation's budget is spent."""
@@ -95,7 +97,7 @@ class NoisyAnswers:
         terms = (cost.account(self.terms.federation_uid), self.terms.table, self._privacy.SerializeToString())
         key = hashlib.sha256(repr(terms).encode() + hashlib.sha256(question).digest()).hexdigest()
         if key not in (stored := self._read()):
-            charge = self.budgets.charge(self.terms, cost, known, lambda *_, **__: None)
+            charge = self.budgets.charge(self.terms, cost, known, self.warn)
             self.ledger.write(
                 "charge",
                 purpose="metrics" if cost.held_out else "statistics",

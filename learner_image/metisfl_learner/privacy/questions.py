@@ -103,12 +103,16 @@ class StatisticsGate:
         asked = read_question(question)
         if isinstance(asked, PrivateQuestion) and not self.is_aggregator:
             assert self.budgets is not None
-            return NoisyAnswers(self.terms, self.budgets, self.ledger).statistics(asked, answer)
+            return NoisyAnswers(self.terms, self.budgets, self.ledger, self._warn).statistics(asked, answer)
         if isinstance(asked, ValuePresence) and self.rules is not None and self.rules.spec.show_own_sums:
             return asked.consenting(answer)
         if isinstance(asked, Moments):
             self._warn_of_constant_columns(asked, answer)
         return answer
+
+    def _warn(self, reason: str, message: str, *, private: str = "") -> None:
+        self.log.warning("%s", private or message)
+        self.warnings.add(reason, message)
 
     def _require_noise(self, is_private: bool) -> None:
         """`is_private`: whether what is asked for has noise. It then lacks the limits of exact statistics."""

@@ -31,7 +31,8 @@ def site_gate(settings: Settings) -> Gate:
     ledger = Ledger(settings.state_dir if settings.ledger or required else None, required=required, site=site)
     record = _record(settings, rules)
     site_budget = _site_budget(settings, rules, record)
-    budgets = None if settings.state_dir is None else Budgets(settings.state_dir, site_budget)
+    dataset = None if settings.group_member else record  # The learners of a group have different rows.
+    budgets = None if settings.state_dir is None else Budgets(settings.state_dir, site_budget, dataset)
     return Gate(
         rules,
         ledger,

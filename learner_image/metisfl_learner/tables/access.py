@@ -114,6 +114,7 @@ class TableAccess:
             if not site.rows and not self.evaluator:
                 raise ValueError("the first table that a learner reads must have training rows, for the statistics")
             self.kept.update({key: rows} if key else {})
+            site.warn_of_repeated_persons(warn)
             raise StatisticsNeeded(site)
         report_missing(site.split, spec, log.info, warn)
         if share.divides:

@@ -15,6 +15,7 @@ from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import read_question
 from metisfl.wire.sums import Summands
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.split import Split
 
 _FAR = 2.0
@@ -56,6 +57,17 @@ class SiteRows:
     def _counted(self) -> Counted:
         persons = None if self.table.person is None else self.split.names
         return Counted(self.table, self.split.rows.columns, self.split.counted, persons)
+
+    def warn_of_repeated_persons(self, warn: Warn) -> None:
+        """Exact statistics hide small counts of rows, which does not protect a person who has many."""
+        if self.table.person is None or self.table.is_private or self.table.min_count == 1:
+            return
+        if len(np.unique(self.split.names[self.split.counted])) < len(self.split.counted):
+            warn(
+                "PersonsNotCounted",
+                "persons have several rows, and the statistics apply table.minCount to rows, so a count, a bin or a "
+                "mean can be that of fewer persons; review them before you pass them on, or make them Private",
+            )
 
     def federation_ended(self, reason: str, statistics: str) -> None:
         if statistics:

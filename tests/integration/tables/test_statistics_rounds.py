@@ -151,6 +151,17 @@ async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spe
         assert history.execute("SELECT * FROM sums").fetchall() == []
 
 
+@pytest.mark.parametrize(("visits", "min_count", "warns"), [(1, 11, False), (15, 11, True), (15, 1, False)])
+async def test_statistics_say_if_min_count_does_not_protect_persons(tmp_path, visits, min_count, warns):
+    class Visits(site(0)):
+        def __init__(self, context):
+            context.table(frame(0).assign(id=np.arange(400) // visits), held_out=0)
+
+    async with federation_of(tmp_path, 1, {**ONLY, "person": "id", "minCount": min_count}) as (start, get):
+        await start(0, Visits)
+        assert ("PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]) == warns
+
+
 async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkeypatch):
     sent, send = [], SumStream.send
     monkeypatch.setattr(SumStream, "send", lambda self, message: (sent.append(message), send(self, message))[1])

@@ -141,3 +141,33 @@ def test_a_whole_record_does_not_take_on_what_other_learners_have_spent(tmp_path
     first = Budgets(tmp_path).charge(private(), STEPS, (), Mock()).spent.epsilon
     charge = Budgets(tmp_path).charge(private(), STEPS, divergences(0.1, NOISE, 30), Mock(), first)
     assert charge.spent.epsilon == pytest.approx(epsilon_of(divergences(0.1, NOISE, 20), 1e-5))
+
+
+def warnings_of(folder, name, offered=None, *, dataset="tumours", limited=False, known=(), reported=0.0):
+    """Of one training of the learner `name`."""
+    record, warn = SiteRecord(Record(folder, dataset), name), Mock()
+    budgets = Budgets(folder / name, SiteBudget(record, 3, 1e-5) if limited else None, record)
+    budgets.charge(offered or private(), STEPS, known, warn, reported)
+    return [call.args[0] for call in warn.call_args_list]
+
+
+@pytest.mark.parametrize("limited", [False, True])
+def test_learners_that_use_one_data_set_side_by_side_say_so(tmp_path, limited):
+    assert [warnings_of(tmp_path, name, limited=limited) for name in "aab"] == [[], [], ["DatasetShared"]]
+
+
+def test_other_data_sets_other_federations_and_a_successor_cause_no_warning(tmp_path):
+    assert not warnings_of(tmp_path, "a")
+    assert not warnings_of(tmp_path, "b", dataset="hearts")
+    assert not warnings_of(tmp_path, "c", private("second"))
+    assert not any(warnings_of(tmp_path, name, dataset=None) for name in "de")
+    assert not any(warnings_of(tmp_path, "successor", known=divergences(0.1, NOISE, 10)) for _ in range(2))
+    assert warnings_of(tmp_path, "a") == ["DatasetShared"]
+
+
+@pytest.mark.parametrize(("evaluations", "expected"), [(0, []), (2, ["BudgetRecordLost"])])
+def test_a_lost_record_of_held_out_rows_is_reported_once(tmp_path, evaluations, expected):
+    offered, known = private(), divergences(0.1, NOISE, 10)
+    offered.differential_privacy.private_evaluations = evaluations
+    found = [warnings_of(tmp_path, "a", offered, known=known, reported=epsilon_of(known, 1e-5)) for _ in range(2)]
+    assert found == [expected, []]

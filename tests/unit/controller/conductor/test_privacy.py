@@ -1,0 +1,86 @@
+"""The reported ε covers learners that join late, or is declared a lower bound."""
+
+from unittest.mock import MagicMock, Mock
+
+import numpy as np
+import pytest
+
+from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from metisfl.differential_privacy.shares import statistics_cost
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import FederationSpec
+from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.state.privacy import Spent
+
+STUDY = {"columns": [{"name": "age", "min": "0", "max": "100"}], "statistics": "Private"}
+COST = divergences(0.1, 1.5, 30)
+
+
+class Run:
+    """An account whose first learner, clinic-0, has joined."""
+
+    def __init__(self, privacy=None, **fields):
+        self.spec = FederationSpec.model_validate(
+            {
+                "learner": {"entrypoint": "learner:Site"},
+                "learnerGroups": [{"name": "clinic", "external": True, "maxLearners": 3}],
+                "privacy": {"differentialPrivacy": {"epsilon": "3", **(privacy or {})}},
+                "termination": {"maxRounds": 8},
+                **fields,
+            }
+        )
+        self.committed = MagicMock(contributions={}, version_metrics={}, unknown_privacy="")
+        self.committed.store = Mock(spent_before=Spent(), earlier_uids=[])
+        self.account = PrivacyAccount(self.spec, self.committed, Mock(), Mock())
+        self.account.joined("clinic-0", self.spec)
+
+    def train(self, learner, gone=()):
+        """Returns what its task says was spent."""
+        self.account.joined(learner, self.spec)
+        self.account.fill(task := pb.Task(), learner, 8, lambda name: name not in gone)
+        spent = pb.PrivacySpent(epsilon=epsilon_of(COST, 1e-5), divergences=COST)
+        self.account.reported(learner, pb.TrainingReport(privacy=spent))
+        return np.array(task.privacy.divergences)
+
+    @property
+    def unknown(self):
+        return " ".join(call.args[1] for call in self.committed.warnings.add.call_args_list)
+
+
+def test_a_late_learner_begins_with_the_largest_loss():
+    run = Run()
+    assert not run.train("clinic-0").any()
+    assert run.train("clinic-1") == pytest.approx(COST)
+    run.train("clinic-0")
+    run.train("clinic-1", gone=["clinic-0"])
+    assert not run.unknown
+
+
+def test_the_last_training_of_a_learner_that_a_late_one_may_replace_is_unknown():
+    run = Run()
+    run.train("clinic-0")
+    run.train("clinic-1", gone=["clinic-0"])
+    assert "its last training" in run.unknown
+
+
+def test_a_learner_that_joins_after_private_statistics_begins_with_their_cost():
+    assert Run(table=STUDY).train("clinic-1") == pytest.approx(statistics_cost(3, 1e-5))
+
+
+@pytest.mark.parametrize(("versions", "is_unknown"), [([2], False), ([1], True), ([2, 3], True)])
+def test_private_metrics_of_a_late_learner_count_unless_it_may_have_paid_twice(versions, is_unknown):
+    run = Run({"metrics": "Private", "evaluatedVersions": 2})
+    run.train("clinic-0")
+    run.account.evaluates(1, "clinic-0")
+    run.train("clinic-1")
+    for version in versions:
+        run.account.evaluates(version, "clinic-1")
+    assert ("paid twice" in run.unknown) == is_unknown
+
+
+@pytest.mark.parametrize(("reason", "why"), [("BudgetRecordLost", "has lost"), ("DatasetShared", "one data set")])
+def test_a_warning_of_a_learner_makes_epsilon_a_lower_bound(reason, why):
+    (run := Run()).account.warned({"NoiseRaised"})
+    assert not run.unknown
+    run.account.warned({reason})
+    assert why in run.unknown
