@@ -10,6 +10,7 @@ from typing import Any
 
 import pandas as pd
 
+from metisfl.text import listed
 from metisfl_learner.tables import frames, packages
 from metisfl_learner.tables.cells import Request, Sheet
 from metisfl_learner.tables.delimited import read_delimited
@@ -83,8 +84,8 @@ def _unzipped(content: bytes, options: FileOptions) -> bytes | None:
         files = [each for each in archive.infolist() if not each.is_dir()]
         files = [each for each in files if not PurePosixPath(each.filename).name.startswith(".")]
         if len(files) != 1:
-            listed = ", ".join(shown(each.filename) for each in files[:3]) or "none"
-            raise TableError(f"it is a zip file with {len(files)} files ({listed}); unpack it, and name the table")
+            found = listed((shown(each.filename) for each in files), 3) or "none"
+            raise TableError(f"it is a zip file with {len(files)} files ({found}); unpack it, and name the table")
         if files[0].flag_bits & 1:
             raise TableError("it is a zip file with a password; unpack it")
         options.check_size(files[0].file_size)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from metisfl.text import listed
 from metisfl_learner.tables.errors import TableError, shown
 
 _RECORD = 80
@@ -22,10 +23,10 @@ def check_members(content: bytes) -> None:
     starts = _headers(content, b"MEMBER  |MEMBV8  ")
     if len(starts) > 1:
         width = 32 if content.startswith(b"HEADER RECORD*******LIBV8") else 8
-        names = (content[at + _NAME : at + _NAME + width].decode("latin-1").strip() for at in starts[:_SHOWN_NAMES])
+        names = (content[at + _NAME : at + _NAME + width].decode("latin-1").strip() for at in starts)
         raise TableError(
-            f"it is a SAS transport file with {len(starts)} data sets ({', '.join(map(shown, names))}); export the one "
-            "with the table to a file of its own"
+            f"it is a SAS transport file with {len(starts)} data sets ({listed(map(shown, names), _SHOWN_NAMES)}); "
+            "export the one with the table to a file of its own"
         )
 
 

@@ -123,6 +123,7 @@ def test_what_cannot_be_read_is_refused_with_its_cause(tmp_path):
             read(path, COLUMNS)
 
     refused(zipped(tmp_path / "z", a="", b=""), "zip file with 2 files .*; unpack it")
+    refused(zipped(tmp_path / "z", **dict.fromkeys("abcde", "")), r"5 files \('a', 'b', 'c' and 2 more\)")
     refused(zipped(tmp_path / "z", mimetype="", content=""), r"\.ods")
     (tmp_path / "z").write_bytes(gzip.compress(b"X\n\0\0\0\3\0\4\2\1\0\3\5"))
     refused(tmp_path / "z", "neither text nor a table in a known format")

@@ -96,6 +96,9 @@ def test_a_transport_file_with_several_data_sets_is_refused(version, tmp_path):
         (tmp_path / "site").write_bytes((tmp_path / "DM").read_bytes() + (tmp_path / "EX").read_bytes()[skipped:])
         with pytest.raises(TableError, match=r"2 data sets \('DM', 'EX'\)"):
             read(tmp_path / "site", ["age"])
+    (tmp_path / "site").write_bytes(7 * (tmp_path / "DM").read_bytes())
+    with pytest.raises(TableError, match=r"7 data sets \(('DM', ){4}'DM' and 2 more\)"):
+        read(tmp_path / "site", ["age"])
 
 
 @pytest.mark.parametrize(
