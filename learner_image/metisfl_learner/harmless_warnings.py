@@ -67,6 +67,7 @@ ABOUT_VALUES = frozenset(
     {
         "AccuracyLeftOut",
         "AmbiguousClassAxis",
+        "CalibrationMerged",
         "ClassesBalancedLocally",
         "ColumnConstant",
         "ExamplesOneAtATime",

@@ -210,7 +210,54 @@ def ward_in_trees(random):
     return any(not (rows & ~own).any() for tree in trees for rows in _nodes(tree, x).values())
 
 
+def _counted_terms(frame, kind, terms):
+    fields = {"time": "time", "event": "ill"} if kind == "Cox" else {"family": kind, "outcome": "ill"}
+    result = run(frame, min_sites=3, type="Cox" if kind == "Cox" else "Glm", terms=terms, **fields)
+    return result, [term for term in result.terms if term.column == "stage"]
+
+
+def events_of_a_value(random):
+    """A stage has a few rows with an event, or without one. The reader also subtracts from the totals."""
+    frame, count, rare = cohort(random, 900), random.integers(1, 11), random.integers(2)
+    chosen = frame.stage == "III"
+    frame["ill"] = 1.0 * np.where(chosen, (chosen.cumsum() <= count) == rare, frame.index % 2)
+    result, (second, third) = _counted_terms(frame, random.choice(["Binomial", "Poisson", "Cox"]), ["stage", "age"])
+    rest = (result.events or 0) - (second.events or 0) - (second.reference_events or 0)
+    return frame.ill[chosen].sum() in (third.events, rest)
+
+
+def events_of_one_site(random):
+    """All sites have the stage, and only the first has events in it."""
+    frame = cohort(random, 2000)
+    chosen = frame.stage == "III"
+    frame["ill"] = 1.0 * np.where(chosen, frame.site == 0, frame.index % 2)
+    return _counted_terms(frame, "Binomial", ["stage", "age"])[1][1].events == frame.ill[chosen].sum()
+
+
+def cell_of_two_columns(random):
+    """The standard errors of a linear model and the rows of each value give a sparse cell of their cross table."""
+    frame, count = cohort(random, 900), random.integers(1, 11)
+    frame = frame.drop(frame.index[(frame.smoker == 1) & (frame.treated == 1)][count:])
+    frame = frame.astype({"smoker": "category", "treated": "category"}).assign(site=np.arange(len(frame)) % 4)
+    result = run(frame, min_sites=3, type="Glm", family="Gaussian", outcome="y", terms=["smoker", "treated"])
+    n, (_, a, b) = result.rows, result.terms
+    if a.rows is None or b.rows is None:
+        return False
+    grams = [[[n, a.rows, b.rows], [a.rows, a.rows, both], [b.rows, both, b.rows]] for both in range(30)]
+    variances = np.linalg.inv(grams)[:, 1, 1] * result.deviance / (n - 3)
+    return np.abs(variances - a.standard_error**2).argmin() == count
+
+
+def further_events(random):
+    """One patient has several events, and all others at most one."""
+    frame = cohort(random)
+    frame.loc[0, "ill"] = secret = random.integers(2, 6)
+    result, _ = _counted_terms(frame, "Poisson", ["stage", "age"])
+    return (result.event_sum or 0) - result.events + 1 == secret
+
+
 READERS = (
+    *(events_of_a_value, events_of_one_site, cell_of_two_columns, further_events),
     *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),
     *(extreme_in_trees, ward_as_a_group, ward_as_a_value, ward_as_a_term, ward_in_trees),
 )

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from metisfl.analyses import baseline, regression
+from metisfl.analyses import baseline, regression, value_counts
 from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
 from metisfl.tables import statistics as shown
@@ -36,6 +36,13 @@ def _exact_nodes(self, node, sums, rate, min_count):
 _REMOVED = [
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell", "twin_columns"]),
     (regression.Regression, "_small_cell", lambda *_: None, ["rare_events"]),
+    (
+        value_counts.ValueCounts,
+        "withheld",
+        lambda *_: set(),
+        ["events_of_a_value", "events_of_one_site", "cell_of_two_columns"],
+    ),
+    (regression.Regression, "shows_events", lambda *_: True, ["further_events"]),
     (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees"]),
     (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
     (values, "has_rare_value", lambda *_: False, ["third_value"]),

@@ -317,7 +317,8 @@ spec:
                       minLength: 1
                       type: string
                       description: 'Glm, BoostedTrees: the column to explain. For Binomial, a number that is 0 or 1, or a
-                        category of two values, of which the second is the event.'
+                        category of two values, of which the second is the event. Poisson also accepts these, and then estimates
+                        risk ratios.'
                     terms:
                       items:
                         maxLength: 100

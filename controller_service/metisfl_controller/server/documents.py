@@ -30,6 +30,7 @@ from metisfl.api import (
 )
 from metisfl.api.documents import LearnerState
 from metisfl.api.reasons import RunReason
+from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.counts import hidden_cells
 from metisfl.metrics import calibration, roc
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
@@ -99,7 +100,7 @@ def federation_document(
         confusion_matrices=matrices,
         partial_confusion_matrices=partial_matrices,
         roc_curves=_roc_curves(committed),
-        calibration_curves=_calibration_curves(committed),
+        calibration_curves=_calibration_curves(committed, spec.table.min_count if spec.table else 1),
         global_model=GlobalModel(
             version=latest.version,
             sha256=latest.published.sha256,
@@ -397,13 +398,16 @@ def _roc_curves(committed: CommittedState) -> list[RocCurve]:
     ]
 
 
-def _calibration_curves(committed: CommittedState) -> list[CalibrationCurve]:
+def _calibration_curves(committed: CommittedState, min_count: int) -> list[CalibrationCurve]:
+    # Learners of release 0.3.0 merge bins without a warning, and a site's policy may have its own minCount.
+    merged = min_count > 1 or any(each.reason == WarningReason.CALIBRATION_MERGED for each in committed.warnings)
     return [
         CalibrationCurve(
             version=version,
             source=source,
             label=label if total.sums.shape[1] > 1 else None,
             error=calibration.error(sums),
+            merged=merged,
             bins=[
                 CalibrationBin(examples=round(examples), events=round(events), risk=risks / examples)
                 for examples, risks, events in sums.reshape(3, -1).T

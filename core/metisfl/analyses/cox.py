@@ -63,8 +63,7 @@ class _Stratum:
 class Cox(Regression):
     has_intercept = False
 
-    @property
-    def labels(self) -> dict[str, Any]:
+    def labels(self, totals: Arrays) -> dict[str, Any]:
         method = "Cox regression, stratified by site"
         return {"type": "Cox", "method": method, "outcome": self.spec.event, "ratio_name": "Hazard ratio"}
 
@@ -83,10 +82,11 @@ class Cox(Regression):
 
     def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> RegressionResult:
         units = self.units(question)
+        terms, problems = self.fitted(question, totals, fit, units @ fit.beta, units @ fit.covariance @ units.T)
         return self.result(
             totals,
-            list(self.faults(fit, totals)),
-            terms=self.estimates(fit, units @ fit.beta, units @ fit.covariance @ units.T),
+            problems,
+            terms=terms,
             log_likelihood=float(totals["likelihood"]),
             iterations=int(question["iteration"]),
         )

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import Floats, named, symmetric, triangle
+from metisfl.analyses.built_in import MIN_SITES, Floats, named, symmetric, triangle
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
 from metisfl.analyses.regression import Regression
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
@@ -35,6 +35,9 @@ class _Prepared:
     design: Floats
     outcome: Floats
     offset: Floats
+    exposure: float
+    """Of all rows."""
+
     saturated: float
     """The log-likelihood of a Poisson model that fits every row exactly."""
 
@@ -52,11 +55,13 @@ class Glm(Regression):
         self.family = Family(named(spec.family))
         self.has_events = self.family is not Family.GAUSSIAN
         self.both_outcomes = self.family is Family.BINOMIAL
+        self.is_count = self.family is Family.POISSON
         self.is_robust = spec.errors is Errors.ROBUST
 
-    @property
-    def labels(self) -> dict[str, Any]:
-        method, ratio_name = _LABELS[self.family]
+    def labels(self, totals: Arrays) -> dict[str, Any]:
+        (method, ratio_name), is_binary = _LABELS[self.family], self.is_binary(totals)
+        if self.is_count and is_binary and self.spec.exposure is None:
+            ratio_name = "Risk ratio"
         return {
             "type": "Glm",
             "method": method + " with robust standard errors" * self.is_robust,
@@ -64,7 +69,16 @@ class Glm(Regression):
             "outcome": self.spec.outcome,
             "errors": (self.spec.errors or Errors.MODEL).value,
             "ratio_name": ratio_name,
+            **self.event_values(self.spec.outcome if is_binary else None),
         }
+
+    def is_binary(self, totals: Arrays) -> bool:
+        if self.both_outcomes or not self.declared[named(self.spec.outcome)].is_number:
+            return True
+        if "other_outcomes" not in totals and "saturated" in totals:
+            # Sites of release 0.3.0 tell it only in this way: an outcome of 1 adds exactly -1, and a larger one less.
+            return bool(totals["saturated"] == -totals["events"])
+        return super().is_binary(totals)
 
     def outcome(self, rows: Rows) -> Floats:
         read = {Family.BINOMIAL: self.events, Family.POISSON: self.not_negative, Family.GAUSSIAN: self.values}
@@ -96,7 +110,8 @@ class Glm(Regression):
         if self.family is Family.POISSON:
             values, counts = np.unique(outcome[outcome > 0], return_counts=True)
             saturated = float(counts @ (values * np.log(values) - values - [math.lgamma(y + 1) for y in values]))
-        return _Prepared(design, outcome, np.log(self._exposure(rows)), saturated)
+        exposure = self._exposure(rows)
+        return _Prepared(design, outcome, np.log(exposure), float(exposure.sum()), saturated)
 
     def derivatives(self, prepared: _Prepared, beta: Floats, question: Question) -> dict[str, ArrayLike]:
         outcome, wants_meat = prepared.outcome, self.is_robust and "final" in question
@@ -119,6 +134,8 @@ class Glm(Regression):
         sums: dict[str, ArrayLike] = {"likelihood": likelihood, "score": score, "information": triangle(information)}
         if self.family is Family.POISSON:
             sums |= {"pearson": pearson, "saturated": prepared.saturated}
+            if MIN_SITES in question:
+                sums["rate"] = np.array([outcome.sum(), prepared.exposure])
         return sums | {"meat": triangle(meat)} if wants_meat else sums
 
     def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> Question | RegressionResult:
@@ -135,10 +152,19 @@ class Glm(Regression):
         beta = units @ fit.beta
         beta[0] += centre
         uses_t = self.family is Family.GAUSSIAN and not self.is_robust
+        covariance = units @ covariance @ units.T
+        terms, problems = self.fitted(question, totals, fit, beta, covariance, freedom if uses_t else None)
+        # The review has found that neither a few rows nor a few sites make up these sums.
+        event_sum, exposure_sum = totals["rate"].tolist() if "rate" in totals else (None, None)
+        if event_sum and not self.shows_events(question, totals):
+            message = "the model is complete, but has no sum of events: it would show those of a few rows or sites"
+            event_sum, problems = None, [*problems, Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message)]
         return self.result(
             totals,
-            [*self.faults(fit, totals), *self._overdispersion(totals, freedom)],
-            terms=self.estimates(fit, beta, units @ covariance @ units.T, freedom if uses_t else None),
+            [*problems, *self._overdispersion(totals, freedom)],
+            terms=terms,
+            event_sum=event_sum,
+            exposure_sum=exposure_sum if self.spec.exposure else None,
             deviance=deviance,
             log_likelihood=self._log_likelihood(totals, deviance),
             iterations=int(question["iteration"]),

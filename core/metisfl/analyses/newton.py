@@ -23,6 +23,9 @@ growth after a gain below _FLAT identifies the terms, whatever their units."""
 
 _COLLINEAR = 1e-9
 
+NEGLIGIBLE = 1e-4
+"""Of a scaled term's part in a relation. A term counts as collinear although about the root of _COLLINEAR is left."""
+
 
 @dataclass(frozen=True)
 class Fit:
@@ -44,6 +47,13 @@ def estimable(information: Floats, floor: float = 0.0) -> NDArray[np.bool_]:
             kept[j] = True
             rest -= np.outer(rest[:, j], rest[j] / rest[j, j])
     return kept
+
+
+def relations(fit: Fit, information: Floats) -> Floats:
+    """Shape (terms, terms). The line of a term that is not kept is a change of the coefficients that leaves the fit as
+    it is. The other lines are 0. So the terms in a line cannot be told apart."""
+    lines = (np.eye(len(information)) - information @ fit.covariance) * ~fit.kept[:, None]
+    return np.where(np.abs(lines) > NEGLIGIBLE, lines, 0.0)
 
 
 def start(beta: Floats) -> dict[str, Any]:

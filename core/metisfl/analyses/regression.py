@@ -35,6 +35,7 @@ from metisfl.analyses.built_in import (
 )
 from metisfl.analyses.distributions import critical_value, two_sided_p
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
+from metisfl.analyses.value_counts import ValueCounts
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure.counts import is_small
 from metisfl.spec.table import ColumnSpec
@@ -61,6 +62,9 @@ class Regression(BuiltIn):
     both_outcomes: bool = False
     """Rows without an event are a group like those with one."""
 
+    is_count: bool = False
+    """A row can have several events."""
+
     @abstractmethod
     def outcome(self, rows: Rows) -> Floats:
         """Of the used rows."""
@@ -84,10 +88,9 @@ class Regression(BuiltIn):
     @abstractmethod
     def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> Question | RegressionResult: ...
 
-    @property
     @abstractmethod
-    def labels(self) -> dict[str, Any]:
-        """The fields of the result that follow from the spec."""
+    def labels(self, totals: Arrays) -> dict[str, Any]:
+        """The fields of the result that say what was modelled."""
 
     @property
     def required(self) -> list[str]:
@@ -136,7 +139,7 @@ class Regression(BuiltIn):
         overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
         if overflow:
             sums = {name: np.zeros(np.shape(each)) for name, each in sums.items()}
-        return self._counts(rows) | sums | {"overflow": int(overflow)}
+        return self._counts(rows) | self._counts_by_value(rows, question) | sums | {"overflow": int(overflow)}
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
         """A site's part of the first sum. `levels` counts the values of categories, and the CODES of numbers."""
@@ -183,19 +186,102 @@ class Regression(BuiltIn):
             units[0] -= question["centre"] / question["scale"]
         return units
 
-    def estimates(self, fit: newton.Fit, beta: Floats, covariance: Floats, freedom: int | None = None) -> list[Term]:
+    def fitted(
+        self,
+        question: Question,
+        totals: Arrays,
+        fit: newton.Fit,
+        beta: Floats,
+        covariance: Floats,
+        freedom: int | None = None,
+    ) -> tuple[list[Term], list[Problem]]:
         """`beta`, `covariance`: in the terms' units. `freedom`: for the t distribution instead of the normal one."""
         errors = np.sqrt(np.maximum(covariance.diagonal(), 0))
-        return [
-            _estimated(term, float(estimate), float(error), freedom, self.has_events) if is_known else term
-            for term, estimate, error, is_known in zip(self.terms, beta, errors, fit.kept & ~fit.unbounded, strict=True)
+        unknown, collinear = self._collinear(question, totals, fit)
+        terms = [
+            term if is_unknown else _estimated(term, float(estimate), float(error), freedom, self.has_events)
+            for term, estimate, error, is_unknown in zip(self.terms, beta, errors, unknown | fit.unbounded, strict=True)
         ]
+        terms, withheld = self._with_counts(terms, question, totals)
+        return terms, [*collinear, *self._faults(fit, totals), *withheld]
 
-    def faults(self, fit: newton.Fit, totals: Arrays) -> Iterator[Problem]:
-        if names := self._names(~fit.kept):
-            within = "" if self.has_intercept else " within each site"
-            message = f"no estimate for {listed(names)}: constant{within}, or a combination of earlier terms"
-            yield Problem(reason=ProblemReason.COLLINEAR, message=message, terms=names)
+    def is_binary(self, totals: Arrays) -> bool:
+        """Whether the outcome is known to have only 0 and 1."""
+        return bool(totals.get("other_outcomes", 1) == 0)
+
+    def shows_events(self, question: Question, totals: Arrays) -> bool:
+        """Whether the sum of all events may be shown. That of a count must not differ from its rows with an event by
+        the further events of a few rows or sites."""
+        if self.is_count and not self.is_binary(totals):
+            return not (self.small(totals["other_outcomes"]) or self.of_few_sites(question, totals, "other_outcomes"))
+        return self._shows_rows_with_event(totals)
+
+    def _shows_rows_with_event(self, totals: Arrays) -> bool:
+        rows, events = int(totals["rows"]), int(totals["events"])
+        return self.has_events and not self.small([rows, events, rows - events]).any()
+
+    def _collinear(
+        self, question: Question, totals: Arrays, fit: newton.Fit
+    ) -> tuple[NDArray[np.bool_], list[Problem]]:
+        """The terms that have no estimate for this reason, and the problem.
+
+        Without a whole column, the fit is that of the other columns. Without only some values of a category, these
+        would become part of its reference, and the related terms would estimate something else than their names say.
+        """
+        relations = newton.relations(fit, symmetric(totals["information"]))
+        related, columns = relations != 0, [term.column for term in self.terms]
+        if self.has_intercept:
+            related[:, 0] = np.abs(relations @ self.units(question)[0]) > newton.NEGLIGIBLE
+        remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
+        unknown = ~fit.kept | related[[column in remaining for column in columns]].any(axis=0)
+        if not (names := self._names(unknown)):
+            return unknown, []
+        within = "" if self.has_intercept else " within each site"
+        message = f"no estimate for {listed(names)}: constant{within}, or a combination of other terms"
+        if others := [name for name in self._names(related.any(axis=0) & ~unknown) if name != "Intercept"]:
+            message += f"; the estimates of {listed(others)} include the effect of what is left out"
+        return unknown, [Problem(reason=ProblemReason.COLLINEAR, message=message, terms=names)]
+
+    def _counts_by_value(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Sites of release 0.3.0 do not send these."""
+        if MIN_SITES not in question:
+            return {}
+        if "by_value" not in rows.cache:
+            scaled = dict(zip((term.column for term in self.terms), self._design(rows, question), strict=True))
+            values = [scaled[each.name] if each.is_number else self.values(rows, each.name) for each in self.variables]
+            outcome, counts = self.outcome(rows), ValueCounts(self.variables)
+            sums = counts.contribute(values, outcome, self.table.min_count, is_count=self.is_count)
+            rows.cache["by_value"] = sums | {"other_outcomes": np.count_nonzero((outcome != 0) & (outcome != 1))}
+        found = rows.cache["by_value"]
+        return {**found, **presence(question, by_value=found["by_value"], other_outcomes=found["other_outcomes"])}
+
+    def _with_counts(self, terms: list[Term], question: Question, totals: Arrays) -> tuple[list[Term], list[Problem]]:
+        if "by_value" not in totals:
+            return terms, []
+        counts, min_count = ValueCounts(self.variables), self.table.min_count
+        few = self.of_few_sites(question, totals, "by_value")
+        with_events, is_binary = self.shows_events(question, totals), self.is_binary(totals)
+        # A linear model of 0 and 1 tells events, too. The sum of a true count does not tell the rows without one.
+        told = (is_binary or (self.is_count and not with_events), is_binary or self.is_count)
+        withheld = counts.withheld(totals, min_count, few, told)
+        counted = dict(counts.counted(totals, with_events=with_events))
+        fields = {
+            (column.name, value): counted[column.name].fields(index)
+            for column in self.variables
+            if column.name not in withheld
+            for index, value in enumerate(column.values or ())
+        }
+        terms = [term.model_copy(update=fields.get((term.column or "", term.value or ""))) for term in terms]
+        if not (names := [column.name for column in self.variables if column.name in withheld]):
+            return terms, []
+        sites = f", or a count of fewer than {question[MIN_SITES]} sites" if counts_sites(question) else ""
+        message = (
+            f"the model is complete, but the values of {listed(names)} have no counts: together with it, they could "
+            f"show a count below {min_count}{sites}"
+        )
+        return terms, [Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message, terms=names)]
+
+    def _faults(self, fit: newton.Fit, totals: Arrays) -> Iterator[Problem]:
         if names := self._names(fit.unbounded):
             message = (
                 f"no estimate for {listed(names)}: the outcome of some rows is predicted perfectly, as in a group "
@@ -211,11 +297,9 @@ class Regression(BuiltIn):
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
 
     def result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> RegressionResult:
-        rows, events = int(totals["rows"]), int(totals["events"])
-        is_shown = self.has_events and not self.small([rows, events, rows - events]).any()
-        summary = self.summary(rows, totals, problems)
-        summary |= self.event_values(self.spec.outcome if self.both_outcomes else None)
-        return RegressionResult(**self.labels, **summary, **fields, events=events if is_shown else None)
+        events = int(totals["events"]) if self._shows_rows_with_event(totals) else None
+        summary = self.summary(int(totals["rows"]), totals, problems)
+        return RegressionResult(**self.labels(totals), **summary, **fields, events=events)
 
     def _counts(self, rows: Rows) -> dict[str, ArrayLike]:
         """Sites repeat them in every answer, because a question must not hold counts."""

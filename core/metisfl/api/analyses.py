@@ -36,7 +36,8 @@ class ProblemReason(StrEnum):
     """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply."""
     COLLINEAR = "Collinear"
     """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. There is no
-    model if a reference has no rows."""
+    model if a reference has no rows. If a category loses only some values in this way, the terms that cannot be told
+    apart from these have no estimate either."""
     SEPARATION = "Separation"
     """A term predicts some outcomes perfectly, and has no estimate."""
     NO_CONVERGENCE = "NoConvergence"
@@ -45,6 +46,10 @@ class ProblemReason(StrEnum):
     """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom."""
     COARSE_TIMES = "CoarseTimes"
     """Times were rounded to fewer than 50 multiples of timeStep."""
+    COARSE_BINS = "CoarseBins"
+    """The values of a column lie on such different scales that the bins of trees merge many of them."""
+    COUNTS_WITHHELD = "CountsWithheld"
+    """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
@@ -93,7 +98,7 @@ class Term(_Document):
     ratio_lower: float | None = None
     ratio_upper: float | None = None
     rows: int | None = Field(default=None, description="With this value of a category; null if withheld")
-    events: int | None = Field(default=None, description="Those of them with an event; null if withheld")
+    events: int | None = Field(default=None, description="In these rows, for Poisson as a sum; null if withheld")
     reference_rows: int | None = Field(default=None, description="As rows, for the reference")
     reference_events: int | None = None
 
@@ -106,8 +111,10 @@ class RegressionResult(_ResultOfEvents):
     family: str | None = None
     outcome: str = Field(description="The column of the outcome, or of the event")
     errors: str = "Model"
-    ratio_name: str | None = Field(default=None, description="Odds ratio, Rate ratio or Hazard ratio")
-    events: int | None = Field(default=None, description="Rows with an event")
+    ratio_name: str | None = Field(default=None, description="Odds ratio, Risk ratio, Rate ratio or Hazard ratio")
+    events: int | None = Field(default=None, description="Rows with an event; for Poisson, with one or more")
+    event_sum: float | None = Field(default=None, description="Poisson: the sum of the outcome")
+    exposure_sum: float | None = Field(default=None, description="Poisson: the sum of the exposure")
     terms: list[Term] = []
     log_likelihood: float | None = None
     deviance: float | None = None

@@ -102,6 +102,7 @@ class CalibrationCurve(_Document):
     label: int | None = Field(default=None, description="The number of the class or label, if there are several")
     error: float = Field(description="The expected calibration error")
     bins: list[CalibrationBin] = Field(description="By increasing risk, without the empty ones")
+    merged: bool = Field(default=False, description="Sites merge bins for minCount, so the true error can be larger")
 
 
 class RocCurve(_Document):

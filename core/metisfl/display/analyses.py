@@ -54,15 +54,28 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
 
 
 def _regression(result: RegressionResult) -> Iterator[str]:
-    yield _heading(f"{result.method}; outcome {_event(result.outcome, result)}", row=result.rows, event=result.events)
+    what = f"{result.method}; outcome {_event(result.outcome, result)}"
+    if result.family == "Poisson" and result.event_value is None:
+        parts = {"with an event": result.events, "events": result.event_sum, "of exposure": result.exposure_sum}
+        known = [f"{count:.10g} {noun}" for noun, count in parts.items() if count is not None]
+        yield ", ".join([_heading(what, row=result.rows), *known])
+    else:
+        yield _heading(what, row=result.rows, event=result.events)
     rows, column = [], None
     for term in result.terms:
         if term.reference is not None and term.column != column:
-            rows.append([f"{term.column}={term.reference}", "", "", "reference", ""])
+            counts = _of_value(term.reference_rows, term.reference_events)
+            rows.append([f"{term.column}={term.reference}", "", "", "reference", "", *counts])
         column = term.column
-        rows.append(_term(term, has_ratio=result.ratio_name is not None))
+        rows.append([*_term(term, has_ratio=result.ratio_name is not None), *_of_value(term.rows, term.events)])
     title = f"{(result.ratio_name or 'coefficient').lower()} (95 % CI)"
-    yield from _table(["term", "coefficient", "standard error", title, "p"], rows)
+    titles = ["term", "coefficient", "standard error", title, "p"]
+    titles += [name for index, name in enumerate(("rows", "events"), len(titles)) if any(row[index] for row in rows)]
+    yield from _table(titles, [row[: len(titles)] for row in rows])
+
+
+def _of_value(*counts: int | None) -> list[str]:
+    return ["" if count is None else str(count) for count in counts]
 
 
 def _term(term: Term, *, has_ratio: bool) -> list[str]:

@@ -12,6 +12,9 @@ from numpy.typing import NDArray
 
 BINS = 10
 
+_TOLERANCE = 0.01
+"""Merging may change the error by so much without a warning."""
+
 _Sums: TypeAlias = NDArray[np.float64]
 _EDGES = np.linspace(0, 1, BINS + 1)[1:-1]
 
@@ -50,6 +53,14 @@ def merged(sums: _Sums, min_count: int) -> _Sums | None:
             # A mean of risks on an edge may be rounded to just above it.
             result[:, np.searchsorted(_EDGES, group[1] / group[0] - 1e-9), label] += group
     return result.reshape(sums.shape)
+
+
+def hides_error(exact: _Sums, sent: _Sums) -> bool:
+    """Whether `merged` may have changed the error noticeably: risks that are too high and too low cancel in one bin.
+    If this holds at no site, the error of all sites is within the tolerance, whatever their other sums are."""
+    examples, risks, events = np.split(exact, 3)
+    _, sent_risks, sent_events = np.split(sent, 3)
+    return bool(np.abs(risks - events - sent_risks + sent_events).sum() > _TOLERANCE * examples.sum())
 
 
 def _is_small(group: _Sums, min_count: int) -> bool:

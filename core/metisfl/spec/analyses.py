@@ -73,7 +73,7 @@ class AnalysisSpec(SpecModel):
 
     outcome: Text | None = None
     """Glm, BoostedTrees: the column to explain. For Binomial, a number that is 0 or 1, or a category of two values, of
-    which the second is the event."""
+    which the second is the event. Poisson also accepts these, and then estimates risk ratios."""
 
     terms: ColumnNames | None = None
     """Glm, Cox, BoostedTrees: the explaining columns. A category's first value is the reference. Default for
@@ -157,7 +157,7 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
         yield f"it uses the column '{twice[0]}' twice"
     if entry.by is not None and columns[entry.by].is_number:
         yield f"by must be a column of type Category; declare the values of '{entry.by}'"
-    is_binary = entry.family in (Family.BINOMIAL, None)
+    is_binary = entry.family is not Family.GAUSSIAN
     numbers = {"time": entry.time, "exposure": entry.exposure, "outcome": None if is_binary else entry.outcome}
     for field, name in numbers.items():
         if name is not None and not columns[name].is_number:

@@ -9,13 +9,16 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.tables.questions import Histograms, Ranges, RangeTotals
+from metisfl.tables.questions import Grid, Histograms, Ranges, RangeTotals
 from metisfl.wire.sums import Summands
 
 PERCENTS = (5, 25, 50, 75, 95)
 
 MAX_STEPS = 6
 """Separates values that are 10⁻¹² deviations apart. Most tables need at most two steps."""
+
+_NARROW = 1 / 8
+"""Of the distance between the quartiles, in deviations. It is 1.35 for normal values."""
 
 
 @dataclass(frozen=True)
@@ -73,6 +76,9 @@ class QuantileSearch:
     """What was found, by column and percent."""
 
     _places: dict[tuple[str, int], Place] = field(default_factory=dict)
+    _middles: dict[str, dict[int, float]] = field(default_factory=dict)
+    """Of the smallest range that is known for each quantile."""
+
     _steps: int = 0
 
     @classmethod
@@ -105,6 +111,19 @@ class QuantileSearch:
             else:
                 self._follow(name, percent, Place.of(place.rank, found.edges, found.counts))
 
+    def narrower(self, histograms: Histograms) -> Histograms:
+        """After the search: grids around the quartiles, for the columns whose deviation is that of extreme values. Most
+        of their rows share a few cells of `histograms`."""
+        grids = {}
+        for name, middles in self._middles.items():
+            found = middles | {percent: each.value for percent, each in self.shared.get(name, {}).items()}
+            if len(found) == len(PERCENTS):
+                low, high = (found[25], found[75]) if found[25] < found[75] else (found[5], found[95])
+                if 0 < high - low < _NARROW * histograms.grids[name].width:
+                    grids[name] = Grid.around((low + high) / 2, high - low)
+        return Histograms(grids=grids)
+
     def _follow(self, name: str, percent: int, place: Place) -> None:
+        self._middles.setdefault(name, {})[percent] = (place.lower + place.upper) / 2
         if place.count >= self.min_count:
             self._places[name, percent] = place

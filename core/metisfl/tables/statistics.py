@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,8 +18,23 @@ from metisfl.tables.counted import Counted
 from metisfl.tables.quantiles import PERCENTS, Place, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
 from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value
+from metisfl.wire.sums import Summands
 
 _MAX_BINS = 20
+
+_FAR = 3
+"""Bins of equal width end at most so many times the distance between the 5 % and the 95 % quantile beyond these."""
+
+
+class Cells(NamedTuple):
+    """The total of a fine histogram. `edges`: between the cells."""
+
+    edges: NDArray[np.float64]
+    counts: NDArray[np.int64]
+
+
+def cells_of(histograms: Histograms, total: Summands) -> dict[str, Cells]:
+    return {name: Cells(histograms.grids[name].edges, counts) for name, counts in histograms.totals(total).items()}
 
 
 def statistics_of(
@@ -29,14 +44,20 @@ def statistics_of(
     cells: Mapping[str, NDArray[np.int64]],
     shared: Mapping[str, Mapping[int, Shared]],
     of_few_sites: Mapping[str, Sequence[bool]] | None = None,
+    narrower: Mapping[str, Cells] | None = None,
 ) -> StatisticsDocument:
-    """`cells`: the totals of `histograms`. `shared`: of a `QuantileSearch`. `of_few_sites`: see `ValuePresence`."""
+    """`cells`: the totals of `histograms`. `shared`, `narrower`: of a `QuantileSearch`. `of_few_sites`: see
+    `ValuePresence`."""
     columns = []
     for column in table.columns:
         name, own = column.name, totals.columns[column.name]
         fields = _counts(column, own, table.min_count, (of_few_sites or {}).get(name))
         if name in cells and cells[name].any():
-            fields |= _distribution(column, own, histograms.grids[name].edges, cells[name], shared.get(name, {}), table)
+            wide = Cells(histograms.grids[name].edges, cells[name])
+            narrow = (narrower or {}).get(name, wide)
+            if narrow.counts.sum() != wide.counts.sum():  # A learner was lost in between.
+                narrow = wide
+            fields |= _distribution(column, own, wide, narrow, shared.get(name, {}), table)
         elif own.deviation == 0:
             fields["quantiles"] = dict.fromkeys(map(str, PERCENTS), own.mean)
         columns.append(ColumnStatistics(**fields))
@@ -52,30 +73,31 @@ def statistics_of_rows(counted: Counted) -> StatisticsDocument:
 def _distribution(
     column: ColumnSpec,
     totals: ColumnTotals,
-    edges: NDArray[np.float64],
-    counts: NDArray[np.int64],
+    wide: Cells,
+    narrow: Cells,
     shared: Mapping[int, Shared],
     table: TableSpec,
 ) -> dict[str, Any]:
-    """The fields of a number that has a fine histogram."""
-    min_count = table.min_count
+    """The fields of a number that has a fine histogram. `wide` resolves its extreme values, and `narrow` the others."""
+    (edges, counts), min_count = wide, table.min_count
+    places = places_of(*wide) | places_of(*narrow)
     hidden = totals.missing if totals.missing < min_count else 0
     # Which quantiles are shown must not depend on a hidden count.
     at_least = int(counts.sum()) + hidden - (min_count - 1 if hidden else 0)
     quantiles = {
         str(percent): shared[percent].value if percent in shared else _bounded(place.estimate, column)
-        for percent, place in places_of(edges, counts).items()
+        for percent, place in places.items()
         if percent in shared or at_least * min(percent, 100 - percent) >= 100 * min_count
     }
-    bins = _bins(edges, counts, hidden, min_count)
+    bins = _bins(*narrow, hidden, min_count)
     fields = {"quantiles": quantiles, "histogram": bins}
-    median = places_of(edges, counts).get(50)
+    median = places.get(50)
     few = exceptions(counts, totals.count * (totals.deviation or 0) ** 2, min_count, edges)
     if 50 in shared and 0 < totals.count - shared[50].count < min_count:
         mean, deviation = hiding_exceptions(totals, shared[50].value, totals.count - shared[50].count, min_count)
     elif few and median is not None:
         mean, deviation = hiding_exceptions(totals, quantiles.get("50", median.estimate), few, min_count)
-    elif has_rare_value(counts, min_count):
+    elif has_rare_value(counts, min_count) or has_rare_value(narrow.counts, min_count):
         mean, deviation = hiding_rare_value(totals)
     elif hidden:
         mean, deviation = hiding_missing(totals, edges, counts, len(bins), min_count)
@@ -126,6 +148,10 @@ def _bins(edges: NDArray[np.float64], counts: NDArray[np.int64], missing: int, m
     tail = min(max(min_count, total // 100), (total + 1) // 2)
     bounds = np.concatenate([edges[:1], edges, edges[-1:]])
     low, high = Place.of(tail, bounds, counts).upper, Place.of(total + 1 - tail, bounds, counts).lower
+    places = places_of(edges, counts)
+    if 5 in places and 95 in places and places[5].upper < places[95].lower:
+        reach = _FAR * (places[95].upper - places[5].lower)
+        low, high = max(low, places[5].lower - reach), min(high, places[95].upper + reach)
     wanted = np.linspace(low, high, int(np.clip((total + missing) // (3 * min_count), 2, _MAX_BINS)))
     below = np.concatenate([[0], np.cumsum(counts)])
     cuts = [0]  # Each is the first cell of a bin.

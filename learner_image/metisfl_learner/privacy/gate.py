@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from metisfl.code_digest import Code
 from metisfl.logs import ContextLogger
-from metisfl.metrics.pooled import AUC, POOLED_METRICS, sums_of
+from metisfl.metrics import calibration
+from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
@@ -370,8 +371,11 @@ class Gate:
         for index, each in reversed(list(enumerate(evaluation.sums))):
             if (hide := POOLED_METRICS[each.name].without_small_counts) is None:
                 continue
-            if (sums := hide(sums_of(each.name, each.values), self._min_count)) is not None:
+            if (sums := hide(exact := sums_of(each.name, each.values), self._min_count)) is not None:
                 each.values[:] = sums.ravel()
+                if each.name == CALIBRATION and calibration.hides_error(exact, sums):
+                    message = "bins of calibration with a count below table.minCount are merged, so errors cancel"
+                    warn("CalibrationMerged", f"{message}; the true calibration error can be much larger")
             else:
                 warn("MetricsWithheld", f"{each.name} is not sent: it would show a count below table.minCount")
                 del evaluation.sums[index]

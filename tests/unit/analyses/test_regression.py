@@ -9,6 +9,7 @@ from scipy import stats
 
 from metisfl.analyses import distributions, newton
 from metisfl.analyses.interface import AnalysisError, Question, Rows
+from metisfl.display.analyses import analyses_lines
 from tests.unit.analyses.in_memory import analysis_of, patients, reasons, rows_of, run
 
 TERMS = ["age", "arm", "stage", "dose"]
@@ -125,6 +126,68 @@ def test_cox_names_a_term_that_is_constant_within_each_site():
     }
 
 
+def test_a_value_that_is_left_out_does_not_become_the_reference():
+    frame = patients()
+    frame["site"] = 1 * (frame.stage == "I")
+    result = run(frame, **COX)
+    assert reasons(result) == {"Collinear": ["stage=II", "stage=III"]}
+    assert [term.name for term in result.terms if term.estimate is None] == ["stage=II", "stage=III"]
+    frame["advanced"] = 1.0 * (frame.stage != "I")
+    result = run(frame, **LOGISTIC | {"terms": ["advanced", "stage", "age"]})
+    assert reasons(result) == {"Collinear": ["advanced", "stage=II", "stage=III"]}
+    frame["early"] = 1 - frame.advanced
+    assert "Intercept" in reasons(run(frame, **LOGISTIC | {"terms": ["early", "stage"]}))["Collinear"]
+
+
+def test_the_terms_that_take_over_the_effect_of_a_collinear_column_are_named():
+    frame = patients()
+    frame = frame.assign(
+        site=1 * (frame.stage == "I"), low=1.0 * (frame.stage == "II"), high=1.0 * (frame.stage == "III")
+    )
+    (problem,) = run(frame, **COX | {"terms": ["age", "low", "high"]}).problems
+    assert (problem.terms, "the estimates of 'low' include" in problem.message) == (["high"], True)
+
+
+@pytest.mark.parametrize("min_sites", [1, None], ids=["today", "earlier"])
+@pytest.mark.parametrize("values", [None, ["No", "Yes"]])
+def test_a_poisson_model_of_a_binary_outcome_has_risk_ratios(min_sites, values):
+    frame = patients()
+    risks = frame.groupby("arm", observed=True).ill.mean()
+    frame["ill"] = pd.Categorical.from_codes(frame.ill.astype(int), values) if values else frame.ill
+    entry = LOGISTIC | {"family": "Poisson", "errors": "Robust", "terms": ["arm"]}
+    result = run(frame, min_sites=min_sites, **entry)
+    assert (result.ratio_name, result.event_reference, result.event_value) == ("Risk ratio", *(values or "01"))
+    assert result.terms[1].ratio == pytest.approx(risks["drug"] / risks["placebo"])
+    assert run(frame, min_sites=min_sites, **entry, exposure="days").ratio_name == "Rate ratio"
+    assert run(frame, min_sites=min_sites, **entry | {"outcome": "falls"}).ratio_name == "Rate ratio"
+
+
+@pytest.mark.parametrize("fewest", [0, 1])
+def test_poisson_has_the_sum_of_its_events_also_if_few_rows_have_none(fewest):
+    frame = patients()
+    frame.loc[5:, "falls"] += fewest
+    frame.loc[:4, "falls"] = 0
+    result = run(frame, min_sites=3, **POISSON)
+    assert (result.event_sum, result.exposure_sum) == pytest.approx((frame.falls.sum(), frame.days.sum()))
+    assert (result.event_value, result.terms[2].events) == (None, frame.falls[frame.arm == "drug"].sum())
+    heading, titles, *_ = analyses_lines({"it": result})
+    assert (f" {frame.falls.sum():.0f} events" in heading, titles.split()[-2:]) == (True, ["rows", "events"])
+
+
+def test_a_result_says_which_value_is_the_event():
+    result = run(patients(), **LOGISTIC | {"outcome": "arm", "terms": ["age"]})
+    assert "outcome arm = drug against placebo" in next(analyses_lines({"it": result}))
+
+
+def test_a_large_model_only_withholds_the_counts_of_the_column_with_few_events():
+    frame, random = patients(), np.random.default_rng(0)
+    frame[list("abcd")] = random.normal(size=(900, 4))
+    frame.loc[frame.query("stage == 'III'").index[3:], "ill"] = 0.0
+    result = run(frame, **LOGISTIC | {"terms": [*TERMS, *"abcd"]})
+    assert reasons(result) == {"CountsWithheld": ["stage"]}
+    assert [term.name for term in result.terms if term.rows or term.reference_events] == ["arm=drug"]
+
+
 def test_a_reference_without_rows_is_not_replaced():
     result = run(patients().query("stage != 'I'"), **LOGISTIC)
     assert (reasons(result), result.terms) == ({"Collinear": ["stage"]}, [])
@@ -137,7 +200,7 @@ def test_a_group_without_events_is_named_and_the_other_terms_are_right(entry, un
     frame["rare"] = unit * (frame.index < 12)
     frame.loc[:11, ["ill", "falls", "died"]] = 0.0
     result = run(frame, **entry | {"terms": [*TERMS, "rare"]})
-    assert reasons(result) == {"Separation": ["rare"]}
+    assert reasons(result) == {"Separation": ["rare"], "CountsWithheld": ["arm", "stage"]}
     assert_agrees(result, frame[12:], entry)
 
 
@@ -191,7 +254,8 @@ def test_few_events_are_named(entry, events, shown, is_fitted):
     frame = patients()
     frame["ill"] = frame["died"] = 1.0 * (frame.index < events)
     result = run(frame, **entry)
-    assert (reasons(result), result.events, bool(result.terms)) == ({"TooFewEvents": []}, shown, is_fitted)
+    expected = {"TooFewEvents": []} | ({"CountsWithheld": ["arm", "stage"]} if is_fitted else {})
+    assert (reasons(result), result.events, bool(result.terms)) == (expected, shown, is_fitted)
 
 
 @pytest.mark.parametrize(("rows", "shown"), [(5, None), (15, 15)])

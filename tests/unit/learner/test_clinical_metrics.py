@@ -63,6 +63,20 @@ def test_merged_bins_have_no_small_count_and_lose_no_example(seed):
     assert least > 1 or np.array_equal(merged, exact)
 
 
+@pytest.mark.parametrize(("rows", "is_warned"), [(130, True), (1000, None), (50_000, False)])
+@pytest.mark.parametrize("seed", range(3))
+def test_merged_bins_do_not_flatter_an_overconfident_model_without_a_warning(rows, is_warned, seed):
+    random = np.random.default_rng(seed)
+    x = random.normal(size=(3, rows))
+    targets, risks = random.logistic(size=x.shape) < 0.3 * x - 1.5, expit(2.2 * x - 2.8)
+    exact = [pooled("calibration", "add_probabilities", *site) for site in zip(targets, risks, strict=True)]
+    sent = [calibration.merged(each, 11) for each in exact]
+    warned = any(map(calibration.hides_error, exact, sent))
+    assert is_warned in (warned, None)
+    right = calibration_error(targets.ravel(), risks.ravel())
+    assert warned or calibration.error(sum(sent)) == pytest.approx(right, abs=0.01)
+
+
 @pytest.mark.parametrize("seed", range(30))
 def test_pairs_are_counted_as_by_their_definition_with_ties_and_in_any_batches(seed):
     random = np.random.default_rng(seed)
@@ -148,7 +162,7 @@ def test_the_gate_applies_the_min_count_of_the_policy(rows, sent):
     gate, warnings = Gate(Rules(PolicySpec.model_validate({"table": {"minCount": 12}}))), []
     gate.release_evaluation(message, lambda reason, *_, **__: warnings.append(reason), protected=False)
     assert [each.name for each in message.sums] == sent
-    assert warnings == ["MetricsWithheld"] * (2 - len(sent))
+    assert warnings == (["CalibrationMerged"] if sent else ["MetricsWithheld"] * 2)
     if sent:
         examples, _, events = sums_of("calibration", message.sums[0].values).reshape(3, -1)
         assert min(count for count in (*events, *(examples - events)) if count) >= 12

@@ -20,7 +20,7 @@ from metisfl.tables.counted import Counted
 from metisfl.tables.preparation import Preparation, is_similar
 from metisfl.tables.quantiles import QuantileSearch
 from metisfl.tables.questions import Grid, Histograms, Moments, Ranges, read_question
-from metisfl.tables.statistics import statistics_of
+from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
 from metisfl_learner.tables.reading import Rows
@@ -48,7 +48,22 @@ def statistics(table: TableSpec, *sites: Any) -> StatisticsDocument:
     search = QuantileSearch.after(histograms, cells, table.min_count)
     while (ranges := search.question) is not None:
         search.add(ranges, total(read_question(ranges.to_json())))
-    return statistics_of(table, totals, histograms, cells, search.shared)
+    narrower = search.narrower(histograms)
+    return statistics_of(table, totals, histograms, cells, search.shared, None, cells_of(narrower, total(narrower)))
+
+
+@pytest.mark.parametrize("typos", [3, 60])
+@pytest.mark.parametrize("factor", [1e3, -1e9])
+@pytest.mark.parametrize("digits", [2, 9])
+def test_a_few_extreme_values_blur_neither_quantiles_nor_bins(typos: int, factor: float, digits: int) -> None:
+    values = np.random.default_rng(typos).normal(7.38, 0.05, 3000).round(digits)
+    values[:typos] *= factor
+    (column,) = statistics(NUMBER, *np.array_split(values, 3)).columns
+    expected = {str(percent): np.percentile(values, percent) for percent in (5, 25, 50, 75, 95)}
+    assert column.quantiles == pytest.approx(expected, abs=0.003)
+    counts = [each.count for each in column.histogram]
+    assert (sum(counts), min(filter(None, counts)) >= 11, max(counts) < 1000) == (3000, True, True)
+    assert column.rounded or typos > 10
 
 
 def test_a_thousand_learners_add_wide_numbers_exactly() -> None:

@@ -16,7 +16,7 @@ from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
 from metisfl.tables.questions import Histograms, Moments, Presence, Question, ValuePresence
-from metisfl.tables.statistics import statistics_of
+from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
@@ -113,10 +113,12 @@ class Statistics(SumsHost[Question]):
             search = QuantileSearch.after(histograms, cells, table.min_count)
             while (ranges := search.question) is not None:
                 search.add(ranges, await self._total(ranges))
+            narrower = search.narrower(histograms)
+            narrow = cells_of(narrower, await self._total(narrower)) if narrower.grids else {}
         except SumError as error:
             self._fail(error)
         else:
-            await self.commit(statistics_of(table, totals, histograms, cells, search.shared, few))
+            await self.commit(statistics_of(table, totals, histograms, cells, search.shared, few, narrow))
 
     async def _values_of_few_sites(self) -> dict[str, list[bool]]:
         """With masks: the values of categories that must be merged with others. Raises SumError."""

@@ -1,9 +1,13 @@
 """The bins of features. Sites count their values in a fine grid, and the controller joins its cells into bins.
 
 So thresholds are edges of the grid, and never a person's value. Values are compared as float32, as in XGBoost.
+
+The first grid follows the mean and the deviation, which a few extreme values can set. `narrower` then proposes another.
 """
 
 from __future__ import annotations
+
+import math
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,6 +26,12 @@ _FROM_ZERO = _octaves(-14, [16] * 16)
 
 EDGES = 2 * (len(_FROM_CENTRE) + len(_FROM_ZERO)) + 2
 """Of a grid. It has EDGES + 1 cells, each with its left edge, and one more for missing values."""
+
+TAIL = 0.05
+"""So many of the rows may lie beyond the ends of a grid."""
+
+_FEWEST_CELLS = 16
+"""Half of the rows take about 170 cells if they are normal, and 60 if they are very skewed."""
 
 _LARGEST = np.finfo(np.float32).max
 
@@ -51,6 +61,25 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
             cuts.append(int(np.clip(middle, cell, following - 1)))
             before = count
     return cuts
+
+
+def narrower(counts: Counts, centre: float, scale: float, min_count: int) -> tuple[float, float] | None:
+    """The centre and the scale of a grid around most rows; None if this one resolves them. Sites see both, so they have
+    few digits, and follow from a range with at least `min_count` rows. `counts`: as in `choose_cuts`."""
+    edges, total = grid(centre, scale).astype(np.float64), int(counts.sum())
+    below = counts[1:-1].cumsum() - counts[1:-1]
+    for share in (1 - TAIL, 0.5):
+        # For each closed cell, the end of the shortest run from there that has this share of the rows.
+        wanted = max(min(math.ceil(share * total), total - min_count), min_count)
+        ends = np.append(below, counts[1:-1].sum()).searchsorted(below + wanted)
+        if not len(starts := np.flatnonzero(ends < EDGES)):
+            continue
+        start = starts[(edges[ends[starts]] - edges[starts]).argmin()]
+        low, high = edges[start], edges[ends[start]]
+        if 1e-25 < high - low < scale / 4 and (share > 0.5 or ends[start] - start < _FEWEST_CELLS):
+            step = 2.0 ** round(math.log2(high - low) - 1)
+            return round((low + high) / 2 / step) * step, step
+    return None
 
 
 def padded(cuts: list[list[int]]) -> NDArray[np.int16]:

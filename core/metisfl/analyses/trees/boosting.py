@@ -24,7 +24,7 @@ from metisfl.analyses.built_in import (
     rough_scale,
 )
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
-from metisfl.analyses.trees import bins
+from metisfl.analyses.trees import bins, grid_search
 from metisfl.analyses.trees.export import xgboost_model
 from metisfl.analyses.trees.forest import Forest
 from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, Loss
@@ -97,12 +97,11 @@ class BoostedTrees(BuiltIn):
         if "cuts" not in question:
             if MIN_SITES in question and (problem := self._shows_outcomes(question, totals)) is not None:
                 return self._result(totals, [problem])
-            cuts = [
-                bins.choose_cuts(counts, bins.grid(*each), self.most_cuts, self.table.min_count)
-                for counts, each in zip(totals["cells"], question["grids"], strict=True)
-            ]
+            question = grid_search.advance(question, totals["cells"], self.most_cuts, self.table.min_count)
+            if "cuts" not in question:
+                return question
             sides = {"sides": 1} if counts_sites(question) else {}
-            return question.replace(cuts=bins.padded(cuts), level=0, **Forest.empty(self.spec.depth).arrays, **sides)
+            return question.replace(level=0, **Forest.empty(self.spec.depth).arrays, **sides)
         forest, level = self._forest(question), int(question["level"])
         if level == self.spec.depth:
             return self._finish(question, forest, totals)
@@ -208,9 +207,13 @@ class BoostedTrees(BuiltIn):
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
         outcome = (mean, 1.0 if is_logistic else grids[0][1])
-        return question.replace(
-            grids=grids[1:], binary=is_binary, logistic=is_logistic, outcome=outcome, rounding=(bound, unit)
-        )
+        # A feature of CODES needs no search, and the scale of a few typos in it would merge its codes.
+        searched = totals["counts"][1:, 0] - totals["counts"][1:, 1:].sum(axis=1) >= min_count
+        grids = [
+            each if is_free or each[1] <= 1 else (0.0, 1.0) for each, is_free in zip(grids[1:], searched, strict=True)
+        ]
+        setting = {"binary": is_binary, "logistic": is_logistic, "outcome": outcome, "rounding": (bound, unit)}
+        return question.replace(grids=grids, **setting, **grid_search.start(searched))
 
     def _forest(self, question: Question) -> Forest:
         return Forest.of(question, self.trees, self.spec.depth, len(self.features))
@@ -260,6 +263,12 @@ class BoostedTrees(BuiltIn):
         metrics = {} if problems else _metrics(totals, is_logistic, scale)
         if names := [self.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]:
             problems.append(self.few_sites(question, f"the trees do not use {listed(names)}", "some values", names))
+        if names := [self.features[index] for index in np.flatnonzero(question.get("coarse", ()))]:
+            message = (
+                f"the values of {listed(names)} lie on very different scales, so the trees cannot tell many of them "
+                "apart; check that all sites use one unit, or take logarithms"
+            )
+            problems.append(Problem(reason=ProblemReason.COARSE_BINS, message=message, terms=names))
         if not is_split.any():
             message = "no split improves the fit and leaves enough rows on both sides, so all predictions are equal"
             problems.append(Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message))

@@ -18,10 +18,11 @@ export class CalibrationSection {
   }
 }
 
-function calibrationFigure({ version, source, label, error, bins }) {
+function calibrationFigure({ version, source, label, error, bins, merged }) {
   const name = label === undefined ? "calibration" : `calibration-${label}`;
   const caption = `${label === undefined ? "Calibration" : `Class ${label}: calibration`} error ${decimals(error)}: version ${version} ` +
-    `on the held-out examples of all ${source.toLowerCase()}. Each point is a bin of risks, with its 95 % interval.`;
+    `on the held-out examples of all ${source.toLowerCase()}. Each point is a bin of risks, with its 95 % interval.` +
+    (merged ? " Sites merge bins with few events, so the true error can be much larger." : "");
   return plotFigure(name, caption, (width) => drawCalibration(bins, width), caption);
 }
 

@@ -1,0 +1,58 @@
+"""Repeats the fine histogram with narrower grids, until extreme values no longer decide the bins of any feature.
+
+A feature keeps the grid that gives it the most cuts without losing its tails. Sites only see other `grids`, so those of
+release 0.3.0 take part. The other arrays of the question are the state of the search, and have no counts.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.analyses.built_in import Counts
+from metisfl.analyses.interface import Question
+from metisfl.analyses.trees import bins
+
+MAX_STEPS = 8
+"""Each narrows a grid up to 256 times, or 32,768 times around 0."""
+
+_STATE = ("searched", "search_step", "best_grids", "best_cuts")
+
+
+def start(searched: NDArray[np.bool_]) -> dict[str, Any]:
+    """The arrays of the first question with grids. `searched`: the features that may need another one."""
+    return {"searched": searched, "search_step": 0, "coarse": np.zeros(len(searched), np.bool_)}
+
+
+def advance(question: Question, cells: Counts, most_cuts: int, min_count: int) -> Question:
+    """A question with other grids, or the last one, which has `cuts`. Its `coarse` marks the features of which a
+    narrower grid resolves far more values, but loses too many others."""
+    grids, step = question["grids"].copy(), int(question.get("search_step", 0))
+    searched, coarse = (np.array(question.get(name, [False] * len(grids))) for name in ("searched", "coarse"))
+    best_grids = question.get("best_grids", grids).copy()
+    best = [each[each < bins.EDGES].tolist() for each in question["best_cuts"]] if step else [[] for _ in grids]
+    for index in np.flatnonzero(searched | (step == 0)):
+        counts, (centre, scale) = cells[index], grids[index].tolist()
+        cuts = bins.choose_cuts(counts, bins.grid(centre, scale), most_cuts, min_count)
+        loses_tails = counts[0] + counts[-1] > max(bins.TAIL * counts.sum(), min_count)
+        if step and (loses_tails or len(cuts) < len(best[index])):
+            earlier = bins.grid(*best_grids[index])[best[index]]
+            low, high = bins.grid(centre, scale)[[0, -1]]
+            coarse[index] = len(cuts) > 2 * (np.count_nonzero((low <= earlier) & (earlier <= high)) + 1)
+            searched[index] = False
+        elif not step or len(cuts) > len(best[index]):
+            best[index], best_grids[index] = cuts, grids[index]
+        following = bins.narrower(counts, centre, scale, min_count) if searched[index] and step < MAX_STEPS else None
+        searched[index], grids[index] = following is not None, following or grids[index]
+    if searched.any():
+        state: dict[str, Any] = {
+            "searched": searched,
+            "search_step": step + 1,
+            "best_grids": best_grids,
+            "best_cuts": bins.padded(best),
+        }
+        return question.replace(grids=grids, coarse=coarse, **state)
+    others = {name: each for name, each in question.items() if name not in _STATE}
+    return Question(**others).replace(grids=best_grids, cuts=bins.padded(best), coarse=coarse)
