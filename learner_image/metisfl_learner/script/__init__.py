@@ -53,11 +53,12 @@ def rounds(
     return Loop(exchange, evaluate, kept).run(model, send, examples, test_examples, batch_size, None, not_trainable)
 
 
-def federate(trainer: Any, *, keep: bool = True) -> None:
+def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "trainable") -> None:
     """Let one `trainer.train()` of Transformers or TRL, or one `trainer.fit()` of Lightning, span all rounds. Its
     optimiser, schedule and order of the data continue from round to round. Outside of a federation, it does nothing.
 
-    `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
+    - `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
+    - `send`: as for `rounds`. A trainer that unfreezes layers later needs `"all"`.
 
     Raises ValueError for what would ignore or replace the global model, such as DeepSpeed and `load_best_model_at_end`,
     and for data sets without a length.
@@ -67,11 +68,11 @@ def federate(trainer: Any, *, keep: bool = True) -> None:
     if hasattr(trainer, "fit_loop"):
         from metisfl_learner.script.lightning_trainer import add_rounds
 
-        add_rounds(trainer, exchange, keep=keep)
+        add_rounds(trainer, exchange, keep=keep, send=send)
     else:
         from metisfl_learner.script.trainer import Rounds
 
-        trainer.add_callback(Rounds(trainer, exchange, keep=keep))
+        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send))
 
 
 def context() -> ScriptContext:

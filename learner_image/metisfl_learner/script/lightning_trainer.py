@@ -17,23 +17,25 @@ _REFUSED_CALLBACKS = {
 }
 
 
-def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool) -> None:
+def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any) -> None:
     """Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
         _check(trainer)
     # Lightning has two packages, each of which only accepts its own callbacks.
     package = type(trainer.fit_loop).__module__.partition(".loops.")[0]
     callback = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
-    trainer.callbacks.insert(0, callback(exchange, keep))
+    trainer.callbacks.insert(0, callback(exchange, keep, send))
 
 
 class _Rounds:
-    def __init__(self, exchange: Exchange, keep: bool) -> None:
+    def __init__(self, exchange: Exchange, keep: bool, send: Any) -> None:
         self._exchange = exchange
         self._keep = keep
+        self._send = send
         self._ended = False
-        self._last_step: int | None = None
-        """Of the current round; None if that ends with an epoch."""
+        self._steps_left: int | None = None
+        """In the current round; None if that ends with an epoch."""
+        self._global_step = 0
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         with refusals(self._exchange):
@@ -50,16 +52,21 @@ class _Rounds:
         objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin]
         kept = Kept(objects, self._exchange.read_settings()) if self._keep else None
         self._loop = Loop(self._exchange, (lambda: _evaluate(trainer)) if held_out else None, kept)
-        self._epochs = self._loop.run(module, "trainable", examples, held_out, size, smallest)
+        self._epochs = self._loop.run(module, self._send, examples, held_out, size, smallest)
         self._advance(trainer)
 
     def on_train_batch_end(self, trainer: Any, *_: Any, **__: Any) -> None:
-        if not self._ended and self._last_step is not None and trainer.global_step >= self._last_step:
+        if self._ended or self._steps_left is None:
+            return
+        # Lightning counts the steps of each optimiser, so that one batch of a GAN would count twice.
+        self._steps_left -= trainer.global_step > self._global_step
+        self._global_step = trainer.global_step
+        if not self._steps_left:
             self._advance(trainer)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         # This hook also runs if max_steps or max_time have cut the epoch short.
-        if not self._ended and self._last_step is None and trainer.is_last_batch:
+        if not self._ended and self._steps_left is None and trainer.is_last_batch:
             self._advance(trainer)
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
@@ -76,7 +83,7 @@ class _Rounds:
             self._ended = trainer.should_stop = True
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None
         else:
-            self._last_step = trainer.global_step + epoch.steps if epoch.steps else None
+            self._steps_left, self._global_step = epoch.steps or None, trainer.global_step
 
 
 def _evaluate(trainer: Any) -> dict[str, Any]:

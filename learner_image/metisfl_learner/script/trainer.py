@@ -20,8 +20,9 @@ _POSITION = "trainer_state.json"
 class Rounds(TrainerCallback):
     """Raises ValueError for a trainer that cannot be federated."""
 
-    def __init__(self, trainer: Any, exchange: Exchange, *, keep: bool = True) -> None:
+    def __init__(self, trainer: Any, exchange: Exchange, *, keep: bool = True, send: Any = "trainable") -> None:
         self._trainer = trainer
+        self._send = send
         self._exchange = exchange
         self._epoch_steps = 0
         self._last_step: int | None = None
@@ -44,7 +45,7 @@ class Rounds(TrainerCallback):
         self._epoch_steps = -(-len(given["train_dataloader"]) // accumulated)
         kept = _KeptTrainer(trainer, self._settings) if self._keeps else None
         self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept)
-        self._epochs = self._loop.run(trainer.model, "trainable", examples, held_out, size, used % size)
+        self._epochs = self._loop.run(trainer.model, self._send, examples, held_out, size, used % size)
         self._advance(state, control)
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:

@@ -214,3 +214,35 @@ def test_a_lightning_trainer_that_ends_early_is_refused(tmp_path):
         learner = start(context(tmp_path), lambda: with_lightning([], Crash(), 1))
         with pytest.raises(ScriptError, match="raise its max_epochs"):
             learner.train(received(learner.initial_weights()), task(1, epochs=2))
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+def test_lightning_with_two_optimisers_and_a_layer_that_is_unfrozen_later(tmp_path):
+    lightning = pytest.importorskip("lightning")
+
+    class Model(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.automatic_optimization = False
+            self.first = torch.nn.Parameter(torch.zeros(1))
+            self.second = torch.nn.Parameter(torch.zeros(1), requires_grad=False)
+
+        def training_step(self, batch, _):
+            self.second.requires_grad_(True)
+            for optimizer, parameter in zip(self.optimizers(), self.parameters(), strict=True):
+                optimizer.zero_grad()
+                self.manual_backward(-parameter.sum())
+                optimizer.step()
+
+        def configure_optimizers(self):
+            return [torch.optim.SGD([each], 1) for each in self.parameters()]
+
+    def main():
+        trainer = lightning.Trainer(max_epochs=9, accelerator="cpu", barebones=True)
+        script.federate(trainer, send="all")
+        trainer.fit(Model(), torch.utils.data.DataLoader(torch.zeros(3)))
+
+    with scripts() as start:
+        learner = start(context(tmp_path), main)
+        result = learner.train(received(learner.initial_weights()), task(1, steps=4))
+        assert (result.batches, result.weights["first"][0], result.weights["second"][0]) == (4, 4, 4)
