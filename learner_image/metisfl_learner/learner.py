@@ -75,9 +75,13 @@ class PartitionPlace:
 
 @dataclass
 class Layouts:
-    """For adapters, which set `differ` if `LearnerContext.earlier_layout` changes the tensors that they declare."""
+    """What an adapter knows of its model in release 0.3, see `LearnerContext.earlier_layout`."""
 
     differ: bool = False
+    """Whether that release declares other tensors."""
+
+    can_mix: bool = False
+    """Whether it trains the model correctly all the same, so that a mean may include its learners."""
 
 
 @dataclass(frozen=True)

@@ -53,11 +53,14 @@ def has_large_integers(array: Array) -> bool:
 
 def warn_of_earlier_layout(context: LearnerContext) -> None:
     """For a learner that declares its tensors as an earlier release did, see `LearnerContext.earlier_layout`."""
+    sites = (
+        "" if context.layouts.can_mix else ". If state_dict() renames tensors, its sites never load the global model"
+    )
     context.warn(
         "EarlierLayout",
         "this federation began with a release that confused some of this model's parameters, statistics and constants, "
-        "and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly; to correct "
-        "that, start a new federation with this model as initialModel",
+        f"and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly{sites}; to "
+        "correct that, upgrade all sites, and start a new federation with this model as initialModel",
     )
 
 

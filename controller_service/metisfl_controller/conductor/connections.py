@@ -52,6 +52,13 @@ _WRAPPERS_REMEDY = (
     "with frozen tensors or a swarm, the names must be equal: use torch.compile and DataParallel as the other learners "
     "do, with the same release, and start this learner again"
 )
+_OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
+"""Learners recognise these words."""
+_USE_TORCH = ("torch", "lightning", "transformers", "script")
+_EARLIER_REMEDY = (
+    "release 0.3 takes parameters in a checkpoint wrapper or with renamed keys for buffers; if this learner has that "
+    "release, upgrade it"
+)
 _BUFFERS_REMEDY = (
     "earlier releases of FlowerLearner declare buffers as trainable: upgrade all learners, or start a new federation "
     "with `self.not_trainable = []` at the end of your class's constructor"
@@ -95,6 +102,9 @@ class Connections:
     declared: tuple[Layout, UnsentTensors] | None = None
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
+    _is_layout_offered: bool = False
+    _is_model_chosen: bool = False
+    """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
 
     # ---- coming
 
@@ -152,6 +162,8 @@ class Connections:
             learner.departure = LearnerState.REFUSED
             self._mark_lost(learner, message)
             raise StreamRefusedError(message)
+        if self.committed.layout is None and not self._is_model_chosen:
+            self._agree_on_layout(learner)
         if self.committed.layout is not None:
             self._note_declared(learner)
             if self._add_input_names(learner):
@@ -173,6 +185,22 @@ class Connections:
         else:
             self.handle(_is_ready(learner, ready.running_task, ready.held_tasks))
         return stream
+
+    def _agree_on_layout(self, arriving: Learner) -> None:
+        """Learners of release 0.3 cannot change their layout, so those that can are refused, and return with that one.
+        Raises StreamRefusedError if `arriving` is one of them."""
+        self._is_layout_offered |= arriving.offers_earlier_layout
+        if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
+            return
+        others = [each for each in self.registry.present() if each.ready and each is not arriving]
+        pairs = [(arriving, each) if arriving.offers_earlier_layout else (each, arriving) for each in others]
+        for later, earlier in pairs:
+            if later.offers_earlier_layout and not earlier.offers_earlier_layout and _is_same_model(later, earlier):
+                refused = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
+                self._end_stream(later, refused)
+                self._end_lease(later, "", "Lost")
+                if later is arriving:
+                    raise refused
 
     # ---- being there
 
@@ -296,6 +324,7 @@ class Connections:
 
     def take_input_names(self, learner: str) -> None:
         """Version 0 is made from this learner's model, so its input names become the federation's."""
+        self._is_model_chosen = True
         if learner in self.registry.learners:
             self.committed.input_names = self.registry.learners[learner].input_names
 
@@ -360,7 +389,9 @@ class Connections:
             return None
         if learner.framework == "flower" and _only_flags_differ(expected, layout):
             differences = [differences[0], _BUFFERS_REMEDY]
-        return "this learner's model has another layout than the federation's: " + "; ".join(differences)
+        elif learner.framework in _USE_TORCH and _sizes(layout, beside) == _sizes(expected, unsent):
+            differences = [*differences, _EARLIER_REMEDY]
+        return _OTHER_LAYOUT + "; ".join(differences)
 
     def ties_are_known(self, asked: str) -> bool:
         """Whether tied tensors can be sent once. If tensors are frozen, all learners support this."""
@@ -386,6 +417,19 @@ def _only_flags_differ(one: Layout, other: Layout) -> bool:
     """Whether the layouts have the same tensors, but not the same trainable ones."""
     first, second = ([replace(tensor, trainable=True) for tensor in each.tensors] for each in (one, other))
     return one != other and first == second
+
+
+def _is_same_model(one: Learner, other: Learner) -> bool:
+    """Whether they only disagree on which tensors are trainable or frozen."""
+    assert one.layout is not None
+    assert other.layout is not None
+    return one.layout != other.layout and _sizes(one.layout, one.unsent) == _sizes(other.layout, other.unsent)
+
+
+def _sizes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """The dtypes and shapes of a model's tensors, whether they are sent or frozen."""
+    tensors = (*layout.tensors, *(unsent.frozen.layout.tensors if unsent.frozen else ()))
+    return {each.name: (each.dtype, each.shape) for each in tensors if each.name not in unsent.ties}
 
 
 def _is_ready(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:

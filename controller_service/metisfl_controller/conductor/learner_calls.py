@@ -20,6 +20,7 @@ from metisfl.federation.terms import (
     is_plain_mean,
     secure_aggregation_of,
     table_of,
+    tolerates_earlier_layout,
     trained_on,
 )
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -163,6 +164,8 @@ class LearnerCalls:
     ) -> TaskStream:
         """From now on, the learner gets its tasks in the outbox of the returned stream. Raises StreamRefusedError if
         its model does not match the federation's."""
+        spec = self._conductor.federation.spec
+        learner.offers_earlier_layout = ready.offers_earlier_layout and tolerates_earlier_layout(spec)
         return self._conductor.connections.open_stream(learner, ready, *model, outbox)
 
     def disconnect(self, stream: TaskStream) -> None:

@@ -76,6 +76,8 @@ class Learner:
     unsent: UnsentTensors = ALL_SENT
     own_names: dict[str, str] = field(default_factory=dict)
     """From the federation's names of tensors to the learner's, if they differ by PyTorch's wrappers."""
+    offers_earlier_layout: bool = False
+    """It can declare its model as release 0.3 did, and the spec tolerates that."""
     input_names: InputNames = NO_NAMES
     partial_models: bool = False
     """Whether its release supports unsent tensors."""

@@ -157,17 +157,29 @@ def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.Diffe
 def is_plain_mean(spec: FederationSpec) -> bool:
     """Whether every version is a mean of the learners' models, so that trainable and other tensors are treated alike.
     A group does not know what its parent does, so this is false on both sides of an aggregator."""
+    return (
+        _only_averages(spec)
+        and Codec(spec.transport.codec) is Codec.FLOAT32
+        and not any(group.aggregator for group in spec.learner_groups)
+    )
+
+
+def tolerates_earlier_layout(spec: FederationSpec) -> bool:
+    """Whether parameters are trained and averaged correctly if they count as buffers, as some did in release 0.3. A
+    codec then only leaves them uncompressed."""
+    return _only_averages(spec) and not float(spec.training.proximal_mu)
+
+
+def _only_averages(spec: FederationSpec) -> bool:
     aggregation = spec.aggregation
     return (
         aggregation.rule in (AggregationRule.FED_AVG, AggregationRule.FED_STRIDE, AggregationRule.FED_REC)
         and aggregation.server_optimizer.type is ServerOptimizerType.NONE
         and aggregation.clip_norm is None
-        and Codec(spec.transport.codec) is Codec.FLOAT32
         and not spec.protocol.outlives_versions
         and not spec.protocol.synchronous_or_default.overlap
         and spec.differential_privacy is None
         and spec.parent is None
-        and not any(group.aggregator for group in spec.learner_groups)
     )
 
 

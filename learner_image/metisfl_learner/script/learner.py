@@ -68,6 +68,7 @@ class ScriptLearner(Learner):
         self.train_examples, self.test_examples = described["examples"], described["test_examples"]
         self.not_trainable, self.ties = described["not_trainable"], described["ties"]
         context.layouts.differ = described.get("has_earlier_layout", False)
+        context.layouts.can_mix = described.get("can_mix_layouts", False)
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
         if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
             warn_of_earlier_layout(context)

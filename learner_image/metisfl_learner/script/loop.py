@@ -177,7 +177,7 @@ class Loop:
         self._send(Tensors.INITIAL, model, model.sent)
         self._send(Tensors.FROZEN, model, model.frozen)
         names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
-        layout = {**names, "has_earlier_layout": model.has_earlier_layout}
+        layout = {**names, "has_earlier_layout": model.has_earlier_layout, "can_mix_layouts": model.can_mix_layouts}
         if self._kept is not None:
             self._kept.begin(model, self._rank, ranks)
         keeping = {"keeps": self._kept is not None, "rewinds": self._kept is None or self._kept.rewinds}

@@ -28,6 +28,8 @@ class Model(Protocol):
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
     """Whether `Settings.earlier_layout` changes the above."""
+    can_mix_layouts: bool
+    """See `Layouts.can_mix`."""
     warnings: dict[str, str]
     """Messages by reason, so far."""
 
@@ -59,7 +61,10 @@ def model_of(model: Any, send: Any, not_trainable: Collection[str], settings: Se
     if isinstance(model, dict):
         return Arrays(model, not_trainable, settings)
     if not hasattr(model, "named_parameters"):
-        raise TypeError(f"the model is a {type(model).__name__}; it must be a torch module or a dictionary of arrays")
+        raise TypeError(
+            f"the model is a {type(model).__name__}; it must be a torch module or a dictionary of arrays. Put several "
+            "modules into a torch.nn.ModuleDict"
+        )
     if not_trainable:
         raise ValueError(
             "not_trainable is for arrays; in a torch module, use register_buffer() or requires_grad_(False)"
@@ -79,10 +84,14 @@ class Arrays:
     that a mean could change, unless they are in `not_trainable`."""
 
     sharded = False
+    can_mix_layouts = False
 
     def __init__(self, arrays: dict[str, Any], not_trainable: Collection[str], settings: Settings) -> None:
         if other := [name for name, array in arrays.items() if not isinstance(array, np.ndarray)]:
-            raise TypeError(f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state")
+            raise TypeError(
+                f"'{other[0]}' is not a NumPy array; with PyTorch, pass the module instead of its state, and put "
+                "several modules into a torch.nn.ModuleDict"
+            )
         self._arrays = arrays
         given = [not_trainable] if isinstance(not_trainable, str) else list(not_trainable)
         statistics = {id(arrays[name]) for name in buffers(arrays, given)}

@@ -116,7 +116,7 @@ class TaskRunner:
         """The first message of a new Tasks stream. From now on, results are sent as soon as they are finished."""
         self._connected = True
         held, running = self.tracker.ready()
-        description = self._prepared.description
+        description, context = self._prepared.description, self._prepared.context
         return pb.LearnerMessage(
             ready=pb.Ready(
                 lease_id=lease_id,
@@ -125,6 +125,7 @@ class TaskRunner:
                 layout=description.layout.to_proto(),
                 unsent=description.unsent.to_proto() if description.unsent else None,
                 input_names=description.input_names.to_proto(),
+                offers_earlier_layout=context.layouts.can_mix and not context.earlier_layout,
                 held_tasks=held,
                 running_task=running,
             )

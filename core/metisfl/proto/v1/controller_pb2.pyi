@@ -1150,11 +1150,16 @@ class Ready(_message.Message):
     RUNNING_TASK_FIELD_NUMBER: _builtins.int
     UNSENT_FIELD_NUMBER: _builtins.int
     INPUT_NAMES_FIELD_NUMBER: _builtins.int
+    OFFERS_EARLIER_LAYOUT_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     train_examples: _builtins.int
     test_examples: _builtins.int
     running_task: _builtins.str
     """The task in progress, if it continued while the stream was interrupted."""
+    offers_earlier_layout: _builtins.bool
+    """Release 0.3 declares another layout for this model, but trains it correctly. If `layout` is refused, the learner
+    joins again with that one.
+    """
     @_builtins.property
     def layout(self) -> _model_pb2.Layout: ...
     @_builtins.property
@@ -1182,10 +1187,11 @@ class Ready(_message.Message):
         running_task: _builtins.str = ...,
         unsent: _model_pb2.UnsentTensors | None = ...,
         input_names: _abc.Iterable[_model_pb2.NameList] | None = ...,
+        offers_earlier_layout: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "unsent", b"unsent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["held_tasks", b"held_tasks", "input_names", b"input_names", "layout", b"layout", "lease_id", b"lease_id", "offers_earlier_layout", b"offers_earlier_layout", "running_task", b"running_task", "test_examples", b"test_examples", "train_examples", b"train_examples", "unsent", b"unsent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -26,6 +26,7 @@ from metisfl_learner.adapters.torch.sending import (
     Send,
     constant_tensors,
     roles,
+    trains_in_earlier_release,
     warn_of_missing_parameters,
     warn_of_other_values,
 )
@@ -68,6 +69,7 @@ class ModuleLearner(Learner):
         )
         self._roles = earlier if context.earlier_layout else current
         context.layouts.differ = current != earlier
+        context.layouts.can_mix = context.layouts.differ and trains_in_earlier_release(model)
         if context.earlier_layout:
             warn_of_earlier_layout(context)
         warn_of_missing_parameters(model, context.warn)

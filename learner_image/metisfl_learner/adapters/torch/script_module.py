@@ -20,6 +20,7 @@ from metisfl_learner.adapters.torch.sending import (
     Send,
     constant_tensors,
     roles,
+    trains_in_earlier_release,
     warn_of_missing_parameters,
     warn_of_other_values,
 )
@@ -45,6 +46,7 @@ class ScriptModule:
                 "no evaluators"
             )
         self.has_earlier_layout = current != earlier
+        self.can_mix_layouts = self.has_earlier_layout and trains_in_earlier_release(module)
         self.sent: Sequence[str] = [names.of(name) for name in found.sent]
         self.frozen: Sequence[str] = [names.of(name) for name in found.frozen]
         self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]

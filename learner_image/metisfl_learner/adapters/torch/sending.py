@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from metisfl_learner.adapters.torch.identities import parameters_in_state, parameters_outside_state
 from metisfl_learner.adapters.torch.quantized import scale_names, weight_of
 from metisfl_learner.adapters.torch.shards import is_sharded
-from metisfl_learner.adapters.torch.weights import not_trainable, tied_names
+from metisfl_learner.adapters.torch.weights import accepts_own_names, not_trainable, tied_names
 from metisfl_learner.training_checks import has_large_integers
 
 Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
@@ -66,6 +66,12 @@ def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_
         ties={name: first for name, first in ties.items() if name not in personal},
         not_trainable=tuple(name for name in not_trainable(module, parameters) if ties.get(name, name) in chosen),
     )
+
+
+def trains_in_earlier_release(module: nn.Module) -> bool:
+    """Release 0.3 refused sharded tensors, sent large integers to be averaged, and did not load renamed tensors."""
+    state = module.state_dict().values()
+    return not any(is_sharded(value) or _is_rounded_by_mean(value) for value in state) and accepts_own_names(module)
 
 
 def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:

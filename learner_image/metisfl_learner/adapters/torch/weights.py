@@ -57,6 +57,14 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     return []
 
 
+def accepts_own_names(module: nn.Module) -> bool:
+    """Whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own state."""
+    own = module.state_dict()
+    scales = set(scale_names(module, own))
+    tensors = {name: value for name, value in own.items() if name not in scales}
+    return not getattr(module.load_state_dict(tensors, strict=False), "unexpected_keys", ())
+
+
 def tensor_of(array: Any) -> Tensor:
     """In the array's memory, for code that only reads it."""
     return _tensor(_writable(np.asarray(array)))
