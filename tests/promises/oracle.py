@@ -29,7 +29,7 @@ FIELDS = {
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave",
     "LearnerMessage": "ready heartbeat evaluation failure masking warnings",
-    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames",
+    "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout",
     "Heartbeat": "activity taskId progress",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",
