@@ -104,12 +104,13 @@ def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
 
 
 def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]:
-    """The offers whose approval nobody has taken back since. Only these make code known."""
+    """The offers that were approved after the last decision against their code. Only these make code known, so that
+    approving it for one purpose or data set does not restore it for another that the site has left."""
     digests: dict[str, Entry] = {}
     for entry in entries:
         if entry.kind is Event.APPROVED:
             digests[entry.offer] = entry
-        elif entry.kind is Event.REVOKED:
+        elif entry.kind in OBJECTIONS:
             codes = {entry.code, *(each.code for each in digests.values() if each.study == entry.study)}
             digests = {digest: each for digest, each in digests.items() if each.code not in codes}
     return [offer for offer in approved if offer.digest in digests]

@@ -185,6 +185,16 @@ def test_code_that_the_steward_has_stopped_does_not_approve_itself(staged, comma
     assert (stage.state(three), stage.state(stated)) == (State.APPROVED, State.WAITING)
 
 
+def test_approving_code_for_one_purpose_does_not_restore_it_for_one_that_was_left(staged):
+    stage = staged(approval="KnownCode")
+    stage.accept(stage.receive("one", stated={"purpose": "Marketing"}))
+    stage.command("leave", "one")
+    stage.accept(stage.receive("two", stated={"purpose": "Care"}))
+    again = [stage.receive(purpose.lower(), stated={"purpose": purpose}) for purpose in ("Marketing", "Care")]
+    stage.service.attend()
+    assert [stage.state(each) for each in again] == [State.WAITING, State.APPROVED]
+
+
 def test_revoking_an_ended_study_stops_what_was_approved_because_of_it(staged):
     stage = staged(approval="KnownCode")
     stage.accept(one := stage.receive("one"))
