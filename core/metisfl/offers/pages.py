@@ -7,6 +7,7 @@ They quote no message of a learner and no cell of a table.
 from __future__ import annotations
 
 import html
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
@@ -30,10 +31,12 @@ h3 { font-size: 1.05em; margin: 1em 0 .2em } h2, h3 { break-after: avoid } p, ul
 table { border-collapse: collapse; width: 100%; margin: .3em 0 } tr { break-inside: avoid }
 th, td { text-align: left; vertical-align: top; padding: .12em .8em .12em 0; border-bottom: 1px solid #ddd }
 thead + tbody td { min-width: 6em } th { overflow-wrap: normal }
+td { overflow: hidden; unicode-bidi: plaintext } li { overflow-y: clip }
 tbody th { width: 9.5em; font-weight: 600 } small { color: #444 }
 @media print { body { font-size: 8.5pt; line-height: 1.2; margin: 0; padding: 0; max-width: none }
-  h2 { margin-top: .8em } }
+  h2 { margin-top: .6em } th, td { padding-block: .06em } }
 """
+_JOINER = re.compile(r"(?<=[\u0600-\u0dff])([\u200c\u200d])(?=[\u0600-\u0dff])")
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
 _STATES = {
     State.WAITING: "It waits for this site's decision.",
@@ -250,8 +253,15 @@ def _list(items: Iterable[str]) -> _Markup:
 
 
 def _tag(name: str, *content: str) -> _Markup:
-    inner = "".join(each if isinstance(each, _Markup) else html.escape(summary.escaped(each)) for each in content)
+    inner = "".join(each if isinstance(each, _Markup) else _text(each) for each in content)
     return _Markup(f"<{name}>{inner}</{name}>")
+
+
+def _text(text: str) -> str:
+    """Persian and Indic words have invisible joiners between their letters, which must not be spelt out."""
+    parts = _JOINER.split(text)
+    parts[::2] = map(summary.escaped, parts[::2])
+    return html.escape("".join(parts))
 
 
 def _page(title: str, now: datetime, *parts: _Markup) -> str:

@@ -18,7 +18,11 @@ from metisfl_learner.commands.site_table import problems
 from tests.unit.offers.staged import SITE
 
 MARKUP = "<script>alert(1)</script> & <img src=x>"
-STATED = {"purpose": f"Risk after surgery\n{MARKUP}\u202e", "investigator": "Dr Ö", "ethicsReference": "EK 2026/17"}
+STATED = {
+    "purpose": f"Risk after surgery\n{MARKUP}\u202e",
+    "investigator": "Dr Ö علی\u200cزاده",
+    "ethicsReference": "EK 2026/17",
+}
 
 
 class Page(HTMLParser):
@@ -66,6 +70,7 @@ def test_the_pages_account_for_every_study_and_keep_text_as_text(staged):
         assert f"Risk after surgery {MARKUP}\\u202e" in page.text
         assert f"Ada {MARKUP} (account " in page.text
         assert "automatic: the code was approved before" in page.text
+        assert STATED["investigator"] in page.text
         assert "hunter2" not in page.text
         assert "Lovelace" not in page.text
     for expected in ("EK 2026/17", "4 × model update", "4 of 5 used 1 ", "This site has declined it"):
