@@ -45,6 +45,8 @@ _PASSWORD_IN_SETTINGS = re.compile(_PASSWORD_IS + rb"['\"]?[^\s'\",${<]{6}")
 """Placeholders such as ${PASSWORD}, and short values such as null, are no passwords."""
 
 _SEARCHED_BYTES = 1 << 20
+_PARSED_BYTES = 10_000_000
+"""As much as an offer can hold, because a document that is cut off cannot be parsed."""
 
 
 class Reason(StrEnum):
@@ -105,7 +107,7 @@ def select(folder: Path, include: Sequence[str] = (), data: Sequence[str] = (), 
 
 def has_records(file: Path) -> bool:
     """Raises OSError."""
-    return looks_like_records(file.name, _beginning(file))
+    return looks_like_records(file.name, _beginning(file, _PARSED_BYTES))
 
 
 def _relative(folder: Path, pattern: str) -> Path:
@@ -176,9 +178,9 @@ def _contains_key(path: Path) -> bool:
     return bool(_KEY_CONTENT.search(content) or password.search(content) or contains_key(content))
 
 
-def _beginning(path: Path) -> bytes:
+def _beginning(path: Path, size: int = _SEARCHED_BYTES) -> bytes:
     with path.open("rb") as file:
-        return file.read(_SEARCHED_BYTES)
+        return file.read(size)
 
 
 def _named(folder: Path, pattern: str) -> list[tuple[Path, Reason | None]]:

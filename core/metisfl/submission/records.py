@@ -1,7 +1,8 @@
 """Recognises the rows of a table by their form, whatever the type of the file. Pure.
 
 Records are a run of items with the same fields: lines with the same separator, or objects, lists and tuples in JSON,
-YAML, TOML, SQL or Python. A list of numbers is a table with one column. Free text about persons is not recognised.
+YAML, TOML, SQL or Python, or names of fields that are repeated in any other text. A list of numbers is a table with one
+column. A file that holds nothing but a table needs only one record. Free text about persons is not recognised.
 """
 
 from __future__ import annotations
@@ -31,9 +32,13 @@ _MIN_IN_COLUMN = 20
 """Settings often have short lists of numbers."""
 
 _NUMBER = re.compile(r"[-+]?[\d.,:/-]*\d(e[-+]?\d+)?", re.IGNORECASE)
-_NOT_A_ROW = re.compile(r"(#|--|//|;|\[\w[^,]*\]$|\{[{%#]|[\w.\"'\[\]-]+ *([<>~!=]?=|[<>]|:( |$)))")
+_NOT_A_ROW = re.compile(r"(#(?!\d)|--|//|;|\[\w[^,]*\]$|\{[{%#]|[\w.\"'\[\]-]+ *([<>~!=]?=|[<>]|:( |$)))")
 """Comments, sections, templates, assignments and requirements."""
 
+_FIELD = re.compile(r"""(?:^|[{,])[ \t]*['"]?(\w+)['"]? *[:=](?!=)|<(\w+)>[^<{\s]| (\w+)="[^{]""", re.MULTILINE)
+"""The name before a value, as in INI, XML, or JSON that is cut off."""
+
+_QUOTED = re.compile(r'"[^"]*"')
 _SQL_CODE = re.compile(r"\w\(|[=<>]|\b(AS|WHEN|AND|OR|IN)\b")
 _SQL_ROWS = re.compile(r"\bINSERT\b[^;]{0,2000}?\bVALUES\s*\(\s*(NULL|N?['\"]|[-+.\d])|\bFROM\s+stdin\b", re.IGNORECASE)
 
@@ -48,8 +53,37 @@ def looks_like_records(name: str, content: bytes) -> bool:
     if _SQL_ROWS.search(text):
         return True
     if (document := _parsed(text, suffix)) is not None:
-        return _has_records(document, set())
-    return _has_rows(text, MIN_RECORDS, is_query=suffix == ".sql")
+        return _is_list_of_objects(document) or _has_records(document, set())
+    if suffix == ".sql":
+        return _has_rows(text, MIN_RECORDS, is_query=True)
+    # A quoted cell can have several lines.
+    forms = {text, _QUOTED.sub(lambda cell: " ".join(cell[0].splitlines()), text)}
+    fields = ("".join(names) for names in _FIELD.findall(text))
+    return _are_repeated(fields) or any(_is_table(each) or _has_rows(each, MIN_RECORDS) for each in forms)
+
+
+def _is_table(text: str) -> bool:
+    """Whether all lines are rows, however few. The first may have the headings."""
+    lines = [line for line in text.splitlines() if line.strip()]
+    if len(lines) < 2 or any(_NOT_A_ROW.match(line.strip()) for line in lines):
+        return False
+    return any(_longest_run(_width(line, mark, False) for line in lines) == len(lines) for mark in ",;\t|")
+
+
+def _is_list_of_objects(document: Any) -> bool:
+    """Whether it holds nothing but flat objects with the same fields, however few."""
+    seen = set()  # YAML can nest a mapping in itself.
+    while isinstance(document, dict) and len(document) == 1 and id(document) not in seen:
+        seen.add(id(document))
+        (document,) = document.values()
+    if not (isinstance(document, list) and document and all(isinstance(each, dict) for each in document)):
+        return False
+    is_flat = not any(_container(value) for each in document for value in each.values())
+    return is_flat and len(document[0]) >= 2 and all(each.keys() == document[0].keys() for each in document)
+
+
+def _are_repeated(fields: Iterator[Any]) -> bool:
+    return sum(count >= MIN_RECORDS for count in Counter(fields).values()) >= 2
 
 
 def _parsed(text: str, suffix: str) -> Any:
@@ -63,7 +97,8 @@ def _parsed(text: str, suffix: str) -> Any:
             return tomllib.loads(text)
         if suffix in (".yaml", ".yml"):
             documents = list(yaml.safe_load_all(text))
-            return documents if all(map(_container, documents)) else None
+            if all(map(_container, documents)):
+                return documents[0] if len(documents) == 1 else documents
     return None
 
 
@@ -86,7 +121,7 @@ def _has_records(value: Any, seen: set[int]) -> bool:
         if short >= 2 and long >= MIN_RECORDS:
             return True
     objects = [each for each in items if isinstance(each, dict)]
-    if sum(count >= MIN_RECORDS for count in Counter(key for each in objects for key in each).values()) >= 2:
+    if _are_repeated(key for each in objects for key in each):
         return True  # Missing values are often left out.
     if isinstance(value, list) and sum(type(each) in (int, float) for each in value) >= _MIN_IN_COLUMN:
         return True

@@ -28,6 +28,14 @@ def forms(seed, count):
     yield "pandas.json", json.dumps({key: {at: row[key] for at, row in enumerate(rows)} for key in rows[0]})
     yield "by-id.yaml", yaml.safe_dump({f"p{at}": row for at, row in enumerate(rows)})
     yield "rows.toml", "".join(f"[[patient]]\nage = {row['age']}\nill = {row['ill']}\n" for row in rows)
+    yield "blocks.txt", "\n".join(f"name: {row['name']}\nage: {row['age']}\n" for row in rows)
+    yield "rows.ini", "".join(f"[p{at}]\nage = {row['age']}\nill = {row['ill']}\n" for at, row in enumerate(rows))
+    yield "elements.txt", "".join(f"<p><age>{row['age']}</age><ill>{row['ill']}</ill></p>" for row in rows)
+    yield "attributes.txt", "".join(f'<p age="{row["age"]}" ill="{row["ill"]}"/>' for row in rows)
+    yield "printed.txt", repr(rows)
+    yield "cut.json", json.dumps(rows)[:-3]
+    yield "numbered.txt", "\n".join(f"#{at},{row['age']}" for at, row in enumerate(rows))
+    yield "notes.txt", "\n".join(f'{row["age"]},{row["ill"]},"seen\nagain"' for row in rows)
     yield "dump.sql", "INSERT INTO p (age, ill)\nVALUES " + ",".join(f"({row['age']}, {row['ill']})" for row in rows)
 
 
@@ -37,7 +45,17 @@ def test_a_table_is_recognised_in_any_form(seed, count, encoding):
     assert [name for name, text in forms(seed, count) if not looks_like_records(name, text.encode(encoding))] == []
 
 
+@pytest.mark.parametrize("count", [1, 2, 4])
+def test_a_file_with_nothing_but_a_table_needs_only_one_record(count):
+    few = {name: text for name, text in forms(0, count) if name[0].isdigit() or name in ("objects.json", "rows.toml")}
+    assert [name for name, text in few.items() if not looks_like_records(name, text.encode())] == []
+
+
 SETTINGS = {
+    "hashes.txt": "".join(f"package-{each}==1.0 \\\n    --hash=sha256:{each}a\n    # via a, b\n" for each in range(9)),
+    "two.txt": "numpy>=1,<3\npandas>=2,<4\n",
+    "flat.yaml": "rate: 0.1\nepochs: 3\n",
+    "itself.yaml": "&a {b: *a}",
     "requirements.txt": "".join(f"package-{each}>={each}.0,<9 ; python_version > '3'\n" for each in range(9)),
     "config.json": json.dumps({"layers": [64, 32, 16, 8, 4, 2], "optimizer": {"rate": 0.1, "betas": [0.9, 0.99]}}),
     "config.yaml": "".join(f"option_{each}: {each}, or more\n" for each in range(9)),
