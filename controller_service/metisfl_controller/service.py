@@ -212,7 +212,7 @@ def _given_model(
         return None
     token = settings.earlier_token_file
     earlier = None if address is None else EarlierFederation(address, token)
-    return lambda: open_given_model(spec, earlier, folder, log)
+    return lambda: open_given_model(spec, earlier, folder, log, mock=federation.is_mock)
 
 
 def _tune_garbage_collector() -> None:

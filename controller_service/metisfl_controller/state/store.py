@@ -31,7 +31,7 @@ from metisfl.spec import Federation
 from metisfl.spec.termination import MetricSource
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
-from metisfl.wire.model_files import version_metadata
+from metisfl.wire.model_files import is_of_mock_run, version_metadata
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.training.masked.messages import MaskedSum
@@ -103,6 +103,7 @@ class Store:
         self.keep_versions = keep_versions
         self.best_by = federation.spec.best if federation else None
         self._checkpoints = checkpoints
+        self._is_mock = federation is not None and federation.is_mock
         self._always_kept = {0} if keep_initial else set()
         if (directory / UNFINISHED).exists():
             raise StateError(
@@ -162,6 +163,8 @@ class Store:
                 f"{self.directory} contains the state of another federation (uid {row[0]}, this one is {uid}): "
                 "use an empty directory"
             )
+        if federation is not None and not federation.is_mock:
+            self._refuse_mock_models()
         with self._transaction():
             if federation is not None:
                 self._record_fixed_fields(federation, adopted=foreign)
@@ -205,6 +208,13 @@ class Store:
             self._database.execute(f"DELETE FROM versions WHERE version > {last}")
             self.privacy.rewind()
         self._masked_sums.clean()
+
+    def _refuse_mock_models(self) -> None:
+        if (newest := max(self.directory.glob("models/v*[0-9].safetensors"), default=None)) is None:
+            return
+        with suppress(OSError), newest.open("rb") as file:  # An error is reported when the model is needed.
+            if is_of_mock_run(file):
+                raise StateError(f"cannot continue from {self.directory}: its model is of a mock run on invented rows")
 
     def _continue(self, before: float | None, source_sha256: str) -> None:
         with self._transaction():
@@ -516,7 +526,7 @@ class Store:
 
     def _write(self, version: int, layout: Layout, model: Buffer, names: InputNames) -> StoredVersion:
         path = self.directory / "models" / model_file(version)
-        metadata = version_metadata(version, layout, names, self.preparation)
+        metadata = version_metadata(version, layout, names, self.preparation, mock=self._is_mock)
         if self.encryption is not None:
             layout, added = self.encryption.file_of(version, layout, self._versions.ties)
             metadata |= added

@@ -16,7 +16,7 @@ from metisfl.host.downloads import SHA256_HEADER, VERSION_HEADER, DownloadError
 from metisfl.host.urls import redacted
 from metisfl.logs import ContextLogger
 from metisfl.spec.initial_model import InitialModelSource, InitialModelSpec
-from metisfl.wire.model_files import is_trained_version
+from metisfl.wire.model_files import is_of_mock_run, is_trained_version
 from metisfl.wire.tensor_files import read_header
 
 _PIECE_BYTES = 1 << 20
@@ -37,10 +37,21 @@ class EarlierFederation:
 
 
 async def open_given_model(
-    spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger
+    spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger, *, mock: bool = False
 ) -> BinaryIO:
     """The file, for reading, after verifying its checksum if the spec has one. A downloaded file uses space in `folder`
-    until it is closed. Raises GivenModelError, and OSError if there is not enough space."""
+    until it is closed. `mock`: the federation runs on invented rows, and so may start from a model of such rows.
+    Raises GivenModelError, and OSError if there is not enough space."""
+    file = await _fetch(spec, earlier, folder, log)
+    if not mock and await asyncio.to_thread(is_of_mock_run, file):
+        file.close()
+        raise GivenModelError("it is of a mock run on invented rows; only `metisfl run --mock` can start from it")
+    return file
+
+
+async def _fetch(
+    spec: InitialModelSpec, earlier: EarlierFederation | None, folder: Path, log: ContextLogger
+) -> BinaryIO:
     if spec.from_ is InitialModelSource.FILE:
         return await asyncio.to_thread(_open, Path(spec.file or ""), spec.sha256)
     if spec.from_ is InitialModelSource.URL:

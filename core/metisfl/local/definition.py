@@ -116,7 +116,7 @@ class Definition:
         if key_file is not None:
             create_key(key_file)
         with disk_errors(folder.root):
-            if mock.is_mock(self.federation):
+            if self.federation.is_mock:
                 mock.write_tables(self.federation, folder.root)
             if self.source:
                 folder.write_source(self.source)

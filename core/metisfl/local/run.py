@@ -77,8 +77,8 @@ def run_federation(
                         # If the disk fails, the processes that write to it fail first.
                         folder.check_room()
                     findings, refused_by = session.collect(), _refusing(supervisor)
-                    if findings is not None and mock.is_mock(federation):
-                        findings = _marked_as_mock(findings)
+                    if findings is not None and federation.is_mock:
+                        findings = replace(findings, document=mock.marked(findings.document))
                 finally:
                     session.close()
                     restarts = supervisor.restarts()
@@ -110,12 +110,6 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
             str(error), FailedProcess(error.process, log, tuple(lines)), isinstance(error, ScriptUnfinishedError)
         )
     return None
-
-
-def _marked_as_mock(findings: Findings) -> Findings:
-    for file in filter(None, (findings.model, findings.best)):
-        mock.mark_model(file)
-    return replace(findings, document=mock.marked(findings.document))
 
 
 def _refusing(supervisor: Supervisor) -> FailedProcess | None:

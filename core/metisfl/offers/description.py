@@ -85,6 +85,8 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
                 note(f"{name}: no columns are described: {answer}")
             else:
                 table = Table.model_validate(answer)
+                if any(column.values for column in table.columns) and not (policy.table and policy.table.person):
+                    note(f"{name}: if a person can have several rows, set the policy's table.person, and run it again")
         datasets[name] = DatasetDescription(
             table=table,
             policy=dataset.policy,

@@ -47,6 +47,7 @@ PLURAL = "federations"
 
 # Names of child objects add at most "-controller" and an ordinal, and Kubernetes labels have at most 63 characters.
 MAX_NAME_LENGTH = 40
+MOCK_ANNOTATION = "metisfl.dev/mock"
 
 
 class FederationSpec(SpecModel):
@@ -208,3 +209,8 @@ class Federation(BaseModel):
         if self.spec.table and (problems := list(studies.problems(self.spec.analyses or (), self.spec.table))):
             raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
         return self
+
+    @property
+    def is_mock(self) -> bool:
+        """Whether `metisfl run --mock` has invented its learners' rows."""
+        return MOCK_ANNOTATION in ((self.metadata.model_extra or {}).get("annotations") or {})

@@ -6,7 +6,7 @@ import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from numpy.typing import NDArray
 
@@ -18,6 +18,7 @@ from metisfl.wire.tensor_files import mapped, read_header, widest_first
 _VERSION = "metisfl.version"
 _INPUT_NAMES = "metisfl.input_names"
 _PREPARATION = "metisfl.preparation"
+_MOCK = "metisfl.dev/mock"
 _ORDER = "metisfl.order"
 """The names of the tensors in the model's order, if the file has another: it sorts them by the size of their dtype."""
 
@@ -74,7 +75,21 @@ def is_trained_version(metadata: Mapping[str, str]) -> bool:
     return any(key.startswith("metisfl.") for key in metadata) and metadata.get(_VERSION) != "0"
 
 
-def version_metadata(version: int, layout: Layout, input_names: InputNames, preparation: str = "") -> dict[str, str]:
+def is_of_mock_run(file: BinaryIO) -> bool:
+    """Whether the model, and its preparation of tables, come from invented rows. False for a file that is no model,
+    which is reported when it is read. The file is read from its beginning, and left there."""
+    try:
+        file.seek(0)
+        return _MOCK in (read_header(file).metadata or {})
+    except (OSError, ValueError, TypeError):
+        return False
+    finally:
+        file.seek(0)
+
+
+def version_metadata(
+    version: int, layout: Layout, input_names: InputNames, preparation: str = "", *, mock: bool = False
+) -> dict[str, str]:
     """The metadata for the file of a version. `preparation`: JSON of `metisfl.tables.preparation`."""
     metadata = {_VERSION: str(version), "metisfl.layout": layout.digest}
     if tuple(widest_first(layout.tensors)) != layout.tensors:
@@ -83,13 +98,15 @@ def version_metadata(version: int, layout: Layout, input_names: InputNames, prep
         metadata[_INPUT_NAMES] = input_names.to_json()
     if preparation:
         metadata[_PREPARATION] = preparation
+    if mock:
+        metadata[_MOCK] = "trained on invented rows"
     return metadata
 
 
 def published_metadata(of_version: Mapping[str, str]) -> dict[str, str]:
     """The metadata for a file that has a version's tensors and the unsent ones. Its checksum is stored, so the result
     for a given version must never change."""
-    kept = (_INPUT_NAMES, _PREPARATION, METADATA_KEY)
+    kept = (_INPUT_NAMES, _PREPARATION, _MOCK, METADATA_KEY)
     # PyTorch programs write this format, and Transformers refuses files without it.
     return {"format": "pt", **{key: value for key, value in of_version.items() if key in kept}}
 

@@ -69,7 +69,7 @@ def export(
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
     from metisfl.local.folder.run_folder import RunFolder
-    from metisfl.wire.model_files import PREPARATION_FILE, read_model, read_preparation
+    from metisfl.wire.model_files import PREPARATION_FILE, is_of_mock_run, read_model, read_preparation
     from metisfl_learner.commands import trial
     from metisfl_learner.commands.learners import chosen_learner, failures_shown, read_federation
     from metisfl_learner.tasks.export import export_model
@@ -87,6 +87,9 @@ def export(
             raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
         model = RunFolder(model).model if model.is_dir() else model
         trained, preparation = read_model(model), read_preparation(model)
+        with model.open("rb") as opened:
+            if is_of_mock_run(opened):
+                click.echo(f"warning: {model} is of a mock run on invented rows; the export does not say so", err=True)
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     except ValueError as error:

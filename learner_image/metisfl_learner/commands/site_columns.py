@@ -9,12 +9,13 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from metisfl.host.extras import TABLES, lacking
 from metisfl.sites.policy import PolicySpec, TablePolicy
@@ -22,14 +23,22 @@ from metisfl.spec.table import ColumnSpec, comparable
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import FileOptions
 
+if TYPE_CHECKING:
+    from metisfl.tables.preparation import Columns
+    from metisfl_learner.tables.cells import Sheet
+    from metisfl_learner.tables.digests import Digests
+
 LEAST_COUNT = 11
+_MOST_CODES = 20
+"""A column with more different values may identify persons."""
+
+_NUMBER = re.compile(r"[-+\d.,:/ ]+")
 _LEAST_STEP = 50
 
 
 def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, Any]:
     """Only the columns that the policy allows. Raises TableError."""
     from metisfl_learner.tables.cells import Request
-    from metisfl_learner.tables.digests import row_digests
     from metisfl_learner.tables.draft import draft
     from metisfl_learner.tables.reading import examples_of, logged, read_rows
 
@@ -42,8 +51,8 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     sheet = examples_of(file, Request([], options, _ignore, _ignore, logged(_ignore)), [])
     renamed = {comparable(each.heading): each.name for each in options.columns.values() if each.heading}
     names = [renamed.get(comparable(each)) or " ".join(each.split()) for each in sheet.headings if each.strip()]
-    if any(re.fullmatch(r"[-+\d.,:/ ]+", name) for name in names):
-        raise TableError("a heading is a number, so the first row may be a record; if it is, set table.names")
+    if _may_be_a_record(names, drafted):
+        raise TableError("a heading looks like a value, so the first row may be a record; if it is, set table.names")
     allowed = {comparable(each) for each in (names if rules.columns is None else [*rules.columns, rules.person or ""])}
     shown = [name for name in names if comparable(name) in allowed]
     columns = {name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown}
@@ -54,17 +63,46 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
             for name in shown
             if columns[name]["type"] == "Category" and comparable(name) != comparable(rules.person or "")
         ]
-        identify = partial(row_digests, person=rules.person) if rules.person else None
         if categories:
+            identify, least = partial(_persons, person=rules.person), max(LEAST_COUNT, rules.min_count)
             rows = read_rows(file, categories, options, _ignore, identify=identify, others=names)
-            persons = rows.numbers if rows.digests is None else rows.digests
+            assert rows.digests is not None
             for column in categories:
-                counts = (
-                    len(np.unique(persons[rows.columns[column.name] == at])) for at in range(len(column.values or ()))
-                )
-                pairs = zip(column.values or (), counts, strict=True)
-                columns[column.name]["values"] = [value for value, n in pairs if n >= max(LEAST_COUNT, rules.min_count)]
+                columns[column.name]["values"] = [
+                    value
+                    for at, value in enumerate(column.values or ())
+                    if _are_many(rows.digests, np.flatnonzero(rows.columns[column.name] == at), least)
+                ]
     return {"rows": size_of(len(sheet.rows)), "columns": list(columns.values())}
+
+
+def _may_be_a_record(names: Sequence[str], drafted: Mapping[str, Any]) -> bool:
+    """A word above numbers is a heading. Without one, a heading that its column repeats is taken for a value."""
+    has_numbers = any(all(map(_NUMBER.fullmatch, each.get("values", ()))) for each in drafted.values())
+    repeats = any(name in map(comparable, each.get("values", ())) for name, each in drafted.items())
+    return any(map(_NUMBER.fullmatch, names)) or (repeats and not has_numbers)
+
+
+def _persons(sheet: Sheet, converted: Columns, position: Callable[[str], int], person: str | None) -> Digests:
+    """Shape (ways, rows): each way in which rows may belong to persons. Unless the policy names their column, it may be
+    any that is named like an identifier, or has many values of which none fills a quarter of the rows."""
+    from metisfl_learner.tables.digests import cell_digests, row_digests
+    from metisfl_learner.tables.draft import names_identifier
+
+    if person is not None:
+        return row_digests(sheet, converted, position, person)[np.newaxis]
+    ways = [np.arange(len(sheet.rows), dtype=np.uint64)]
+    for heading, cells in zip(sheet.headings, sheet.columns, strict=True):
+        counts = np.unique(digests := cell_digests(cells), return_counts=True)[1]
+        is_named = names_identifier(heading) and len(counts) > 2
+        if is_named or (len(counts) > _MOST_CODES and 4 * counts.max() <= len(digests)):
+            ways.append(digests)
+    return np.stack(ways)
+
+
+def _are_many(persons: Digests, rows: NDArray[np.intp], least: int) -> bool:
+    """Whether the rows belong to `least` or more persons in every way. The first rows usually show that."""
+    return all(any(len(np.unique(way[part])) >= least for part in (rows[: 20 * least], rows)) for way in persons)
 
 
 def size_of(rows: int) -> dict[str, int]:

@@ -16,6 +16,7 @@ from metisfl.offers.code import files_of
 from metisfl.offers.description import Column, DatasetDescription, Description, Table, read_descriptions
 from metisfl.offers.making import Code, Source, check_can_be_offered
 from metisfl.offers.statement import statement_of
+from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.table import ColumnSpec, comparable
 from metisfl.text import listed
@@ -42,19 +43,28 @@ def verdicts(definition: Definition, folder: Path) -> dict[str, Verdict | None]:
     embedded = {name: text for name, text in definition.source.items() if isinstance(text, str)}
     needs_no_code = federation.spec.analyses and not federation.spec.custom_analyses
     code = Code.of(Source(federation, "", {}, embedded), None if embedded or needs_no_code else definition.beside, ())
-    return {
-        group.name: verdict(StudyTerms.of(federation, "check", group), code, descriptions[group.name])
-        if group.name in descriptions
-        else None
-        for group in groups
-    }
+    found: dict[str, Verdict | None] = dict.fromkeys(group.name for group in groups)
+    without_model = {}
+    for group in (each for each in groups if each.name in descriptions):
+        terms, description = StudyTerms.of(federation, "check", group), descriptions[group.name]
+        found[group.name] = result = verdict(terms, code, description)
+        dataset = description.spec.datasets.get(terms.dataset)
+        if dataset and terms.trains and terms.initial_model_from_learner and not dataset.policy.send_initial_model:
+            without_model[group.name] = result
+    if all(group.name in without_model for group in federation.spec.training_groups):
+        for result in without_model.values():
+            result.refusals.append("policy sendInitialModel: no site sends one; set spec.initialModel")
+    return found
 
 
 def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
     if (dataset := description.spec.datasets.get(terms.dataset)) is None:
         return Verdict([f"it has no data set {terms.dataset}, only: {listed(description.spec.datasets) or 'none'}"])
     found = Verdict([f"policy {each}" for each in _against_policy(terms, dataset)])
-    if dataset.table is not None:
+    _compare_limits(terms, dataset, found)
+    if terms.analyses and "data" not in dataset.own_parameters:
+        found.refusals.append(f"its data set {terms.dataset} has no parameter data, which names its file")
+    elif dataset.table is not None:
         _compare_table(terms, dataset, dataset.table, found)
     elif terms.table is not None:
         found.doubts.append("its description has no columns to compare with spec.table")
@@ -64,16 +74,31 @@ def verdict(terms: StudyTerms, code: Code, description: Description) -> Verdict:
 
 def _against_policy(terms: StudyTerms, dataset: DatasetDescription) -> Iterator[str]:
     yield from conflicts(dataset.policy, terms, dict.fromkeys(dataset.own_parameters, ""))
-    needed = {
-        "maxTrainings": terms.trains,
-        "maxEvaluations": terms.kind.facts.has_model,
-        "maxStatistics": terms.has_statistics,
-        "maxSums": bool(terms.analyses),
-        limits.EPSILON: terms.trains,
-    }
-    yield from (f"{name}: nothing is left of this limit" for name in dataset.spent if needed.get(name))
     if terms.scheme.facts.encrypted and not dataset.has_model_key:
         yield "modelKey: models are encrypted, and the site has no model key"
+
+
+def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdict) -> None:
+    """The rules that depend on what earlier studies have done, of which a description says little."""
+    policy = dataset.policy
+    budget = policy.differential_privacy and policy.differential_privacy.max_epsilon
+    for name, most, is_needed in (
+        ("maxTrainings", policy.max_trainings, terms.trains),
+        ("maxEvaluations", policy.max_evaluations, terms.kind.facts.has_model),
+        ("maxStatistics", policy.max_statistics, terms.has_statistics),
+        ("maxSums", policy.max_sums, bool(terms.analyses)),
+        (limits.EPSILON, budget, terms.trains),
+    ):
+        if is_needed and name in dataset.spent:
+            found.refusals.append(f"policy {name}: nothing is left of this limit")
+        elif is_needed and name == "maxTrainings" and isinstance(most, int) and most < terms.rounds:
+            found.refusals.append(f"policy {name}: it allows {most}, and the study has up to {terms.rounds} rounds")
+        elif is_needed and most is not None:
+            found.doubts.append(f"policy {name}: it allows {most} over all studies, which may not last for this one")
+    if terms.analyses and policy.refuses_similar_rows:
+        found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
+    if terms.scheme is Scheme.SWARM and terms.trains and not policy.merge:
+        found.doubts.append("policy merge: it must be left out of topology.swarm.mergeGroups")
 
 
 def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table, found: Verdict) -> None:
@@ -92,7 +117,9 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
         return
     columns: Mapping[str, Column] = {comparable(column.name): column for column in table.columns}
     # A study's own code, its options for reading, and clipping can all make a table fit.
-    is_certain = not (terms.table.is_private or any(name.startswith(PREFIX) for name in parameters))
+    privacy = terms.differential_privacy
+    clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
+    is_certain = not (clips or any(name.startswith(PREFIX) for name in parameters))
     person = [ColumnSpec(name=terms.table.person)] if terms.table.person else []
     for declared in (*terms.table.columns, *person):
         heading = options.of(declared.name).heading or declared.name
@@ -102,6 +129,11 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
             refusal, doubt = _compare_column(declared, column)
             (found.refusals if is_certain else found.doubts).extend(filter(None, [refusal]))
             found.doubts.extend(filter(None, [doubt]))
+    strict = [each for each in terms.table.columns if not clips or each.name in terms.table.outcomes]
+    if bounded := [repr(each.name) for each in strict if not clips and (each.min, each.max) != (None, None)]:
+        found.doubts.append(f"it refuses numbers beyond min or max, which it may have in {listed(bounded)}")
+    if categories := [repr(each.name) for each in strict if each.values is not None]:
+        found.doubts.append(f"it refuses rare values that are not declared, which it may have in {listed(categories)}")
 
 
 def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
@@ -151,7 +183,8 @@ def lines(found: Mapping[str, Verdict | None], folder: Path) -> Iterator[str]:
         if each is None:
             yield f"{site}: not known, because {folder} has no description of it; ask for `metisfl site describe`"
             continue
-        yield f"{site}: {'would refuse the study, or fail' if each.refusals else 'no conflict found'}"
+        accepts = "no conflict found" + (", but it may still refuse" if each.doubts else "")
+        yield f"{site}: {'would refuse the study, or fail' if each.refusals else accepts}"
         yield from (f"  {line}" for line in each.refusals)
         yield from (f"  not certain: {line}" for line in each.doubts)
-    yield "Descriptions have no rare values and no bounds, and do not say whether a limit lasts for the whole study."
+    yield "Descriptions have no rare values and no bounds. `metisfl site show` compares a study with the table itself."

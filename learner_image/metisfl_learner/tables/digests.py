@@ -71,6 +71,11 @@ def row_and_person_digests(
     return np.stack([row_digests(sheet, converted, position, each) for each in dict.fromkeys([None, person])])
 
 
+def cell_digests(cells: Cells) -> Digests:
+    """As if the column identified persons, but 0 for missing values."""
+    return _of_cells(cells, np.float64)
+
+
 def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
     """The same as `_of_cells`. Markers of missing values and 1,234 depend on the site's options, and are read again."""
     digests = _of_numbers(numbers, np.float32)

@@ -71,7 +71,7 @@ def draft(file: Path, target: str | None, options: FileOptions, note: Callable[[
 
 def _check_width(headings: Sequence[str]) -> None:
     if len(headings) > MAX_COLUMNS:
-        count = sum(bool(each.strip()) and not _names_identifier(each) for each in headings)
+        count = sum(bool(each.strip()) and not names_identifier(each) for each in headings)
         if count > MAX_COLUMNS:
             raise TableError(f"it has {count} columns, and at most {MAX_COLUMNS} can be declared; draft from fewer")
 
@@ -82,7 +82,7 @@ def _named(headings: Sequence[str], options: FileOptions) -> list[ColumnOptions]
     return [each for each in (*named, *renamed.values()) if comparable(each.name)]
 
 
-def _names_identifier(name: str) -> bool:
+def names_identifier(name: str) -> bool:
     return _IDENTIFIER.fullmatch(comparable(re.sub("(?<=[a-z])(?=I[Dd]$)", " ", name))) is not None
 
 
@@ -124,7 +124,7 @@ class _Column:
     def is_identifier(self) -> bool:
         if self.is_target or not self.are_whole:
             return False
-        if _names_identifier(self.name):
+        if names_identifier(self.name):
             # A column 'patient' can also say whether somebody is one.
             return len(self.counts) > 2 or comparable(self.name).endswith("id")
         if self.error or not len(self.distinct) == len(self.rows) > _MAX_CLASSES:

@@ -1,20 +1,25 @@
 """What an author learns before offering a study: from the sites' descriptions, and from invented rows."""
 
-import json
 import random
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import numpy as np
 import pytest
 import yaml
-from safetensors import safe_open
-from safetensors.numpy import save_file
 
 from metisfl.local.inputs import mock
+from metisfl.logs import logger
 from metisfl.offers import review
 from metisfl.sites.policy import PolicySpec
 from metisfl.spec import SpecError, parse_federation
+from metisfl.spec.initial_model import InitialModelSpec
+from metisfl.wire.layout import Layout
+from metisfl.wire.model_files import published_metadata
+from metisfl_controller.state.models import read_metadata
+from metisfl_controller.state.store import StateError, Store
+from metisfl_controller.transfers.given_model import GivenModelError, open_given_model
 from metisfl_learner.commands.site_columns import described, size_of
 from metisfl_learner.commands.site_table import problems
 from metisfl_learner.tables.errors import TableError
@@ -49,15 +54,24 @@ def test_a_description_has_only_what_many_persons_share_and_the_policy_allows(tm
         return {each["name"]: each.get("values", each["type"]) for each in found["columns"]}
 
     known = {"patient": "Other", "age": "Number", "stage": ["I", "II"], "ill": ["0", "1"], "seen": "Other"}
-    assert columns() == known | {"ward": ["alone", "north"]}
+    assert columns() == known | {"ward": ["north"]}
     assert columns(table={"person": "patient", "columns": ["Ward"]}) == {"patient": "Other", "ward": ["north"]}
     assert columns(table={"minCount": 13})["ward"] == ["north"]
     for policy in ({"sendStatistics": False}, {"differentialPrivacy": {"maxEpsilon": "1"}}):
         assert columns(**policy)["ward"] == "Category"
     assert [size_of(rows)["atLeast"] for rows in (3, 49, 99, 1999)] == [0, 0, 50, 1000]
-    (tmp_path / "table.csv").write_text("Lovelace,36,f\n" + "Smith,50,m\n" * 20)
-    with pytest.raises(TableError):
-        described(parameters, PolicySpec())
+    for text in ("Lovelace,36,f\n" + "Smith,50,m\n" * 20, "Lovelace,f,HIV\n" + "Smith,m,flu\nJones,f,flu\n" * 20):
+        (tmp_path / "table.csv").write_text(text)
+        with pytest.raises(TableError):
+            described(parameters, PolicySpec())
+
+
+@pytest.mark.parametrize(("heading", "persons"), [("Nachname", 25), ("patient", 14)])
+def test_values_are_counted_by_any_column_that_may_identify_persons(heading, persons, tmp_path):
+    rows = (f"Meier {n},{'flu' if n else 'Huntington'},{visit % 2}" for n in range(persons) for visit in range(12))
+    (file := tmp_path / "visits.csv").write_text("\n".join([f"{heading},diagnosis,fever", *rows]))
+    columns = described({"data": str(file)}, PolicySpec())["columns"]
+    assert [each.get("values", []) for each in columns] == [[], ["flu"], ["0", "1"]]
 
 
 def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
@@ -78,7 +92,9 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
         (stage.project / "study.yaml").write_text(yaml.safe_dump(stage.federation("study", **spec)))
         return stage.metisfl("check", "study.yaml", "--sites", stage.root / "cards", status=status)
 
-    assert check(0, **STUDY).startswith("site-a: no conflict found\nDescriptions")
+    numbers = {"table": {"columns": [{"name": "age"}, {"name": "ill"}]}, "analyses": [ODDS | {"terms": ["age"]}]}
+    assert check(0, **STUDY | numbers).startswith("site-a: no conflict found\nDescriptions")
+    assert check(0, **STUDY).startswith("site-a: no conflict found, but it may still refuse\n")
     columns = [{"name": "years"}, STAGE | {"values": ["I", "III"]}, {"name": "ward"}]
     printed = check(1, **STUDY | {"table": {"columns": columns}, "analyses": [{"name": "all", "type": "Table"}]})
     for expected in (
@@ -95,6 +111,30 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
     for expected in ("maxTrainings: nothing is left", "lacks module absent", "lacks numpy<1 (", "site-b: not known"):
         assert expected in printed
     assert "optional" not in printed
+
+
+BOUNDED = STUDY | {"table": {"columns": [{"name": "age", "max": "90"}, STAGE, {"name": "ill"}]}}
+
+
+@pytest.mark.parametrize(
+    ("policy", "spec", "status", "expected"),
+    [
+        ({"maxTrainings": 2}, {}, 1, "it allows 2, and the study has up to 3 rounds"),
+        ({"maxTrainings": 3}, {}, 0, "not certain: policy maxTrainings"),
+        ({"sendInitialModel": False}, {}, 1, "no site sends one"),
+        ({"analyses": ["Glm"], "rowSets": "Distinct"}, STUDY, 0, "not certain: policy rowSets"),
+        ({"analyses": ["Glm"]}, BOUNDED, 0, "beyond min or max, which it may have in 'age'"),
+    ],
+)
+def test_a_check_names_what_a_site_refuses_only_later(staged, monkeypatch, policy, spec, status, expected):
+    stage = staged()
+    parameters = write_table(stage.root / "table.csv")
+    stage.edit(SITE, lambda site: site["datasets"]["values"].update(parameters=parameters, policy=policy))
+    monkeypatch.setattr(review, "ask_learner", lambda *_: described(parameters, PolicySpec()))
+    assert "set the policy's table.person" in stage.command("describe")
+    (stage.project / "study.yaml").write_text(yaml.safe_dump(stage.federation("study", **spec)))
+    shutil.copy(stage.folder.root / f"{SITE}.description.yaml", stage.root / "cards")
+    assert expected in stage.metisfl("check", "study.yaml", "--sites", stage.root / "cards", status=status)
 
 
 def federation(**spec):
@@ -129,16 +169,21 @@ def test_a_mock_run_reaches_no_site_and_no_place_for_real_results(tmp_path):
     (group,) = mocked.spec.learner_groups
     assert (group.pods, group.parameters) == (3, {"data": str(tmp_path / "mock-data" / "a.csv")})
     assert (mocked.metadata.name, mocked.spec.analyses[0].name, mocked.spec.output) == ("mock-study", "mock-odds", None)
-    assert (mock.is_mock(mocked), mock.is_mock(real)) == (True, False)
+    assert (mocked.is_mock, real.is_mock) == (True, False)
     with pytest.raises(SpecError, match="invents rows"):
         mock.mocked(federation(learner={"entrypoint": "a:B"}), tmp_path)
 
 
-def test_a_marked_model_keeps_its_tensors_and_metadata(tmp_path):
-    tensors = {"w": np.arange(6, dtype=np.float32).reshape(2, 3), "n": np.array([7], np.int64)}
-    save_file(tensors, file := tmp_path / "model.safetensors", {"own": json.dumps([1])})
-    mock.mark_model(file)
-    with safe_open(file, "numpy") as opened:
-        assert opened.metadata() == {"own": "[1]", mock.MARK: mock.NOTICE}
-        for name, tensor in tensors.items():
-            np.testing.assert_array_equal(opened.get_tensor(name), tensor, strict=True)
+async def test_no_real_run_starts_from_a_checkpoint_of_a_mock_run(tmp_path):
+    real = federation(learner={"entrypoint": "a:B"}, table=STUDY["table"])
+    mocked, layout = mock.mocked(real, tmp_path), Layout.of(tensors := {"w": np.ones(3, np.float32)})
+    with closing(Store(tmp_path, "uid", "mock-study", federation=mocked)) as store:
+        file = store.path(store.commit_initial(layout, layout.pack(tensors)))
+    assert "metisfl.dev/mock" in published_metadata(read_metadata(file))
+    with pytest.raises(StateError, match="mock run"):
+        Store(tmp_path, "other", "study", adopt=True, federation=real)
+    Store(tmp_path, "uid", "mock-study", federation=mocked).close()
+    spec = InitialModelSpec.model_validate({"from": "File", "file": str(file)})
+    with pytest.raises(GivenModelError, match="mock run"):
+        await open_given_model(spec, None, tmp_path, logger("test"))
+    (await open_given_model(spec, None, tmp_path, logger("test"), mock=True)).close()

@@ -14,15 +14,11 @@ from numpy.typing import NDArray
 
 from metisfl.api import FederationDocument, WarningDocument
 from metisfl.api.warnings import WarningReason
-from metisfl.host.files import replacing, write_text
+from metisfl.host.files import write_text
 from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl.spec.analyses import Family
-from metisfl.spec.federation import MAX_NAME_LENGTH
+from metisfl.spec.federation import MAX_NAME_LENGTH, MOCK_ANNOTATION
 from metisfl.spec.table import ColumnSpec
-from metisfl.wire import tensor_files
-
-MARK = "metisfl.dev/mock"
-"""An annotation of the Federation, and an entry in the metadata of its model."""
 
 NOTICE = "this is a mock run on invented rows; its results say nothing about any real data"
 PREFIX = "mock-"
@@ -41,7 +37,7 @@ def mocked(federation: Federation, root: Path) -> Federation:
     document = federation.model_dump(mode="json", by_alias=True, exclude_unset=True)
     metadata, fields = document["metadata"], document["spec"]
     metadata["name"] = _marked(metadata["name"], MAX_NAME_LENGTH)
-    metadata["annotations"] = {**(metadata.get("annotations") or {}), MARK: NOTICE}
+    metadata["annotations"] = {**(metadata.get("annotations") or {}), MOCK_ANNOTATION: NOTICE}
     # Nothing invented may arrive where real results are expected.
     for name in ("output", "tracking"):
         fields.pop(name, None)
@@ -57,10 +53,6 @@ def mocked(federation: Federation, root: Path) -> Federation:
         if group.pop("external", False):
             group["replicas"] = min(group.pop("maxLearners"), needed)
     return parse_federation(document)
-
-
-def is_mock(federation: Federation) -> bool:
-    return MARK in ((federation.metadata.model_extra or {}).get("annotations") or {})
 
 
 def named_files(federation: Federation) -> list[str]:
@@ -123,15 +115,6 @@ def marked(document: FederationDocument) -> FederationDocument:
     """The terminal, the summary and the report all show its warnings."""
     warning = WarningDocument(reason=WarningReason.MOCK_RUN, message=NOTICE)
     return document.model_copy(update={"warnings": [warning, *document.warnings]})
-
-
-def mark_model(file: Path) -> None:
-    """Raises OSError."""
-    with file.open("rb") as opened, replacing(file) as new:
-        metadata = {**(tensor_files.read_header(opened).metadata or {}), MARK: NOTICE}
-        opened.seek(0)
-        for piece in tensor_files.content(tensor_files.mapped(opened), metadata):
-            new.write(piece.data)
 
 
 def _marked(name: str, most: int) -> str:
