@@ -58,7 +58,8 @@ def looks_like_records(name: str, content: bytes) -> bool:
         return _has_rows(text, MIN_RECORDS, is_query=True)
     # A quoted cell can have several lines.
     forms = {text, _QUOTED.sub(lambda cell: " ".join(cell[0].splitlines()), text)}
-    fields = ("".join(names) for names in _FIELD.findall(text))
+    is_template = "{{" in text or "{%" in text
+    fields = ("".join(names) for names in _FIELD.findall("" if is_template else text))
     return _are_repeated(fields) or any(_is_table(each) or _has_rows(each, MIN_RECORDS) for each in forms)
 
 

@@ -53,6 +53,7 @@ def test_a_file_with_nothing_but_a_table_needs_only_one_record(count):
 
 SETTINGS = {
     "hashes.txt": "".join(f"package-{each}==1.0 \\\n    --hash=sha256:{each}a\n    # via a, b\n" for each in range(9)),
+    "layers.j2": "- name: {{ name }}\n  units: {{ units }}\n" * 9,
     "two.txt": "numpy>=1,<3\npandas>=2,<4\n",
     "flat.yaml": "rate: 0.1\nepochs: 3\n",
     "itself.yaml": "&a {b: *a}",
