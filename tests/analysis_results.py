@@ -22,15 +22,18 @@ def term(column, estimate=None, error=None, value=None, reference=None, *, has_r
     return found | ratios | {"p": math.erfc(abs(estimate / error) / math.sqrt(2))}
 
 
-def curve(name, *steps):
+def curve(name, *steps, **fields):
     points = [
         {"time": t, "survival": s, "lower": s - 0.1, "upper": s + 0.05, "atRisk": 40, "events": 11} for t, s in steps
     ]
-    return {"name": name, "rows": 90, "events": 11 * len(steps), "points": points}
+    return {"name": name, "rows": 90, "events": 11 * len(steps), "points": points, **fields}
 
 
 def results():
     cells = [{"count": 30, "percent": 33.333}, {}]
+    change = {"count": 90, "mean": -2.5, "deviation": 0.0123, "median": -3, "lowerQuartile": -4.5, "quartileStep": 0.1}
+    chosen = [{"time": 100, "survival": 0.8, "atRisk": 70}, {"time": 250, "atRiskLeast": 40, "atRiskMost": 50}]
+    median = {"median": 200, "medianStatus": "Reached", "medianLower": 150, "medianUpperStatus": "NotReached"}
     rounded = {"mean": 140.6, "deviation": 25.0, "rounded": True}
     return AnalysesDocument.model_validate(
         {
@@ -44,11 +47,14 @@ def results():
                     {
                         "column": "change",
                         "kind": "Number",
-                        "cells": [{"count": 90, "mean": -2.5, "deviation": 0.0123}] * 2,
+                        "cells": [change] * 2,
+                        "hasMedian": True,
+                        "total": change | {"count": 180},
+                        "standardisedDifference": 0,
                     },
-                    {"column": "pulse", "kind": "Number", "cells": [rounded, {}]},
-                    {"column": ESCAPE, "kind": "Value", "value": FORMULA, "cells": cells},
-                    {"column": ESCAPE, "kind": "Missing", "cells": cells},
+                    {"column": "pulse", "kind": "Number", "cells": [rounded, {}], "total": {}},
+                    {"column": ESCAPE, "kind": "Value", "value": FORMULA, "cells": cells, "total": {}},
+                    {"column": ESCAPE, "kind": "Missing", "cells": cells, "total": {}},
                 ],
             },
             "odds": {
@@ -61,7 +67,7 @@ def results():
                 "terms": [
                     term(None, -1.25, 0.3),
                     term(MARKUP, math.log(2), 0.2),
-                    term(ESCAPE, math.log(0.5), 0.35, "II", "I"),
+                    term(ESCAPE, math.log(0.5), 0.35, "II", "I") | {"rows": 90, "events": 40, "referenceRows": 90},
                     term(ESCAPE, value=FORMULA, reference="I"),
                     term(LONG, math.log(8), 4),
                 ],
@@ -80,7 +86,14 @@ def results():
                 "by": "arm",
                 "timeStep": 1,
                 "minCount": 11,
-                "curves": [curve(MARKUP, (100, 0.8), (200, 0.5), (400, 0.25)), curve("b", (300, 0.7)), curve("c")],
+                "curves": [
+                    curve(MARKUP, (100, 0.8), (200, 0.5), (400, 0.25), atTimes=chosen, **median),
+                    curve("b", (300, 0.7), medianStatus="NotReached"),
+                    curve("c", medianStatus="Withheld"),
+                ],
+                "labels": {"days": {"label": "Follow-up", "unit": "days"}},
+                "times": [100, 250],
+                "medianStep": 10,
                 "logRank": {"chiSquare": 10.33, "degreesOfFreedom": 2, "p": 0.0057},
                 "stratifiedLogRank": {"chiSquare": 20, "degreesOfFreedom": 2, "p": 0.00005},
             },

@@ -8,15 +8,15 @@ spec:
     minCount: 11
     columns:
       - {name: arm, type: Category, values: [control, treated]}
-      - {name: age, min: "18", max: "99"}
+      - {name: age, unit: years, min: "18", max: "99"}
       - {name: stage, type: Category, values: [I, II, III]}
       - {name: marker, min: "0"}
       - {name: relapse, min: "0", max: "1"}
       - {name: admissions, min: "0"}
-      - {name: days, min: "0", max: "1825"}
+      - {name: days, label: Follow-up, unit: days, min: "0", max: "1825"}
       - {name: died, min: "0", max: "1"}
   analyses:
-    - {name: baseline, type: Table, by: arm, columns: [age, stage, marker]}
+    - {name: baseline, type: Table, by: arm, columns: [age, stage, marker], medians: [marker]}
     - {name: odds, type: Glm, family: Binomial, outcome: relapse, terms: [arm, age, stage]}
     - {name: rates, type: Glm, family: Poisson, outcome: admissions, exposure: days, terms: [arm], errors: Robust}
     - {name: curves, type: KaplanMeier, time: days, event: died, by: arm, timeStep: "7"}

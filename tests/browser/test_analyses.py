@@ -69,6 +69,7 @@ def test_text_stays_text_and_readable(browser, report, screen):
     for text in (MARKUP, FORMULA, LONG, "2.00 (1.35 to 2.96)", "not estimable", "reference", "Odds ratio (log scale)"):
         assert text.replace(" ", "") in forest
     assert f"{MARKUP} (n\xa0=\xa090)" in browser.text("article table")
+    assert "-3 (-4.5 to –)" in browser.text("article table")
     assert "≈140.6 (25)" in browser.text("article table")
     assert browser.text("#calibration figcaption").startswith("Calibration error 0.0467")
     assert [browser.text(each) for each in ("#curves", "#rounds", "#models", "#reached")] == [""] * 4
@@ -94,4 +95,22 @@ def test_a_downloaded_figure_is_a_complete_svg_file_in_black_on_white(browser, r
     svg = ElementTree.parse(tmp_path / "odds.svg").getroot()
     assert (svg.get("color"), svg.get("width")) == ("#000", "744")
     assert {each.tag.partition("}")[2] for each in svg.iter()} == {"svg", "title", "rect", "g", "path", "text"}
-    assert MARKUP.replace(" ", "") in "".join(svg.itertext()).replace(" ", "")
+    text = "".join(svg.itertext()).replace(" ", "")
+    assert all(each.replace(" ", "") in text for each in (MARKUP, "Events/rows", "40/90", "–/90", "Separation: "))
+
+
+def test_a_downloaded_curve_says_what_is_merged_rounded_and_withheld(browser, report, tmp_path):
+    show(browser, report)
+    browser.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    browser.run("document.querySelectorAll('article')[3].querySelector('button').click()")
+    browser.until((tmp_path / "curves.svg").exists, "the download")
+    text = " ".join(ElementTree.parse(tmp_path / "curves.svg").getroot().itertext())
+    for each in (
+        "Follow-up (days)",
+        "Still at risk 90 70 40–50",
+        "median 200 (95 % CI 150 to not reached)",
+        "median withheld",
+        "11 events are merged into one step",
+        "Medians are rounded up, and their intervals outwards, by at most 10",
+    ):
+        assert each in text

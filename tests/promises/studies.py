@@ -126,6 +126,48 @@ def small_count(random):
     return count in (own, None not in others and result.rows - sum(others))
 
 
+def small_count_in_a_total(random):
+    """A value is rare in one group. The reader subtracts the other group from the total, or solves the difference."""
+    frame, count = cohort(random), random.integers(1, 11)
+    frame["arm"] = pd.Categorical(frame.index % 2)
+    frame["kind"] = pd.Categorical(np.where(frame.arm == 0, frame.index < 2 * count, frame.index % 4 == 1))
+    line = run(frame, type="Table", by="arm", columns=["kind"]).characteristics[1]
+    return line.total.count == line.cells[1].count + count or line.standardised_difference is not None
+
+
+def exception_as_a_median(random):
+    """Half of the patients have a low dose, half a high one, and one is between them."""
+    secret = random.integers(60, 90)
+    result = run(pd.DataFrame({"dose": [50, 100] * 200 + [secret]}), type="Table", medians=["dose"])
+    return result.characteristics[0].cells[0].median == secret
+
+
+def _at_close_times(random):
+    """The rows of a curve, and all that it shows for chosen times of which some are a few patients apart."""
+    frame = cohort(random)
+    frame["died"] *= random.random(len(frame)) < 0.7
+    times = [str(time) for time in (100, 103, 106, 200, 205, 400)]
+    (curve,) = run(frame, type="KaplanMeier", time="time", event="died", times=times).curves
+    return frame, sorted((*curve.points, *curve.at_times), key=lambda each: each.time)
+
+
+def events_between_times(random):
+    """Two close estimates differ by the share of the few events between them."""
+    frame, shown = _at_close_times(random)
+    ended = [frame.died[frame.time <= each.time].sum() for each in shown if each.survival is not None]
+    return any(0 < count < 11 for count in np.diff(ended))
+
+
+def censored_between_times(random):
+    """The reader subtracts the events from the fall of the numbers at risk."""
+    frame, shown = _at_close_times(random)
+    ranges = [each for each in shown if getattr(each, "at_risk_most", None) is not None]
+    assert all(each.at_risk_most - each.at_risk_least >= 10 for each in ranges)
+    exact = [(each.time, each.at_risk) for each in shown if each.at_risk is not None]
+    lost = [len(frame) - risk - frame.died[frame.time <= time].sum() for time, risk in exact]
+    return any(0 < count < 11 for count in np.diff(lost))
+
+
 def _trees(frame, terms, min_sites=1, **fields):
     result = run(frame, min_sites=min_sites, type="BoostedTrees", outcome="y", terms=terms, **fields)
     if result.model is None:
@@ -260,12 +302,13 @@ READERS = (
     *(events_of_a_value, events_of_one_site, cell_of_two_columns, further_events),
     *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),
     *(extreme_in_trees, ward_as_a_group, ward_as_a_value, ward_as_a_term, ward_in_trees),
+    *(small_count_in_a_total, exception_as_a_median, events_between_times, censored_between_times),
 )
 """Each draws a study, and returns whether its result gives the secret away."""
 
 _TERMS = ["age", "marker", "treated", "smoker", "stage"]
 HONEST = {
-    "Table": {"type": "Table", "by": "stage", "columns": ["age", "marker", "y"]},
+    "Table": {"type": "Table", "by": "stage", "columns": ["age", "marker", "y"], "medians": ["age", "marker"]},
     "linear": {"type": "Glm", "family": "Gaussian", "outcome": "y", "terms": _TERMS},
     "logistic": {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": _TERMS},
     "Cox": {"type": "Cox", "time": "time", "event": "died", "terms": _TERMS},

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from metisfl.analyses import baseline, regression, value_counts
+from metisfl.analyses import baseline, curves, regression, value_counts
 from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
 from metisfl.tables import statistics as shown
@@ -47,6 +47,9 @@ _REMOVED = [
     (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
     (values, "has_rare_value", lambda *_: False, ["third_value"]),
     (baseline, "hidden_parts", lambda counts, *_: (counts > 0) & (counts < 11), ["small_count", "ward_as_a_value"]),
+    (baseline, "hidden_parts", lambda counts, *_: counts < 0, ["small_count_in_a_total"]),
+    (values, "may_show_rank", lambda *_: True, ["exception_as_a_median"]),
+    (curves, "spaced", lambda _, places, __: sorted(places), ["events_between_times", "censored_between_times"]),
     (Forest, "_set", _exact_nodes, ["nodes_of_trees"]),
     (sites, "are_few", lambda total, _: total[0] < 0, ["ward_as_a_group", "ward_as_a_value", "ward_in_trees"]),
     (sites, "direction_of_few", lambda *_: None, ["ward_as_a_term"]),

@@ -177,6 +177,16 @@ spec:
                           type: array
                           description: 'Category: all possible values. A table with another value is refused. They are declared,
                             because values that are collected from the tables could identify people.'
+                        label:
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                          description: 'What the tables and figures of analyses call the column. Default: its name.'
+                        unit:
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                          description: Shown after the label, such as mmHg. No value is converted.
                       required:
                       - name
                       type: object
@@ -280,6 +290,16 @@ spec:
                       minItems: 1
                       type: array
                       description: 'Table, Custom: the columns that it reads. Default: all.'
+                    medians:
+                      items:
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                      maxItems: 500
+                      minItems: 1
+                      type: array
+                      description: 'Table: those of its numbers that also get a median and quartiles. Sites send histograms
+                        of them.'
                     family:
                       enum:
                       - Binomial
@@ -336,6 +356,16 @@ spec:
                       type: string
                       description: 'KaplanMeier: times are rounded up to multiples of this before sites count them. Default:
                         1.'
+                    times:
+                      items:
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      maxItems: 20
+                      minItems: 1
+                      type: array
+                      description: 'KaplanMeier: the times at which the result has each group''s survival and number at risk.
+                        They are multiples of timeStep. Default: a few round times.'
                     trees:
                       maximum: 500
                       minimum: 1

@@ -182,6 +182,16 @@ spec:
                           type: array
                           description: 'Category: all possible values. A table with another value is refused. They are declared,
                             because values that are collected from the tables could identify people.'
+                        label:
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                          description: 'What the tables and figures of analyses call the column. Default: its name.'
+                        unit:
+                          maxLength: 100
+                          minLength: 1
+                          type: string
+                          description: Shown after the label, such as mmHg. No value is converted.
                       required:
                       - name
                       type: object
@@ -304,6 +314,16 @@ spec:
                       minItems: 1
                       type: array
                       description: 'Table, Custom: the columns that it reads. Default: all.'
+                    medians:
+                      items:
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                      maxItems: 500
+                      minItems: 1
+                      type: array
+                      description: 'Table: those of its numbers that also get a median and quartiles. Sites send histograms
+                        of them.'
                     family:
                       enum:
                       - Binomial
@@ -360,6 +380,16 @@ spec:
                       type: string
                       description: 'KaplanMeier: times are rounded up to multiples of this before sites count them. Default:
                         1.'
+                    times:
+                      items:
+                        maxLength: 24
+                        pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                        type: string
+                      maxItems: 20
+                      minItems: 1
+                      type: array
+                      description: 'KaplanMeier: the times at which the result has each group''s survival and number at risk.
+                        They are multiples of timeStep. Default: a few round times.'
                     trees:
                       maximum: 500
                       minimum: 1
@@ -2859,31 +2889,33 @@ spec:
                 changes each step of training, and a script has its own loop'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.entrypoint) && !has(a.errors)
                 && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.learningRate) && !has(a.maxDepth) && !has(a.outcome)
-                && !has(a.parameters) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.trees)))'
-              message: an analysis of type Table may have by, columns; and has no fields of other types
+                && !has(a.parameters) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
+              message: an analysis of type Table may have by, columns, medians; and has no fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Glm'' || (has(a.family) && has(a.outcome) &&
                 has(a.terms) && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.event) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.parameters) && !has(a.time) && !has(a.timeStep) && !has(a.trees)))'
+                && !has(a.maxDepth) && !has(a.medians) && !has(a.parameters) && !has(a.time) && !has(a.timeStep) && !has(a.times)
+                && !has(a.trees)))'
               message: an analysis of type Glm needs family, outcome, terms; may have exposure, errors; and has no fields
                 of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''KaplanMeier'' || (has(a.time) && has(a.event)
                 && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.terms) && !has(a.trees)))'
-              message: an analysis of type KaplanMeier needs time, event; may have by, timeStep; and has no fields of other
-                types
+                && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.terms) && !has(a.trees)))'
+              message: an analysis of type KaplanMeier needs time, event; may have by, timeStep, times; and has no fields
+                of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Cox'' || (has(a.time) && has(a.event) && has(a.terms)
                 && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family)
-                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.timeStep) &&
-                !has(a.trees)))'
+                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) &&
+                !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
               message: an analysis of type Cox needs time, event, terms; and has no fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || (has(a.outcome) && !has(a.by)
-                && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.parameters)
-                && !has(a.time) && !has(a.timeStep)))'
+                && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.medians)
+                && !has(a.parameters) && !has(a.time) && !has(a.timeStep) && !has(a.times)))'
               message: an analysis of type BoostedTrees needs outcome; may have family, terms, trees, maxDepth, learningRate;
                 and has no fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Custom'' || (has(a.entrypoint) && !has(a.by)
                 && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.learningRate) && !has(a.maxDepth)
-                && !has(a.outcome) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.trees)))'
+                && !has(a.medians) && !has(a.outcome) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times)
+                && !has(a.trees)))'
               message: an analysis of type Custom needs entrypoint; may have columns, parameters; and has no fields of other
                 types
             - rule: '!has(self.analyses) || self.analyses.all(a, !has(a.exposure) || (has(a.family) && a.family == ''Poisson''))'

@@ -3,11 +3,11 @@
 The first sum has only counts. The second adds the moments of the cells that may be shown, so not even the controller
 gets those of a few rows. A third is taken around the means if a deviation is too small beside its mean for float64.
 If a site's values could be part of a number that a few rows or sites make up, histograms decide before the last sum.
+The search for `quartiles` follows the first sum.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import TypeAlias
@@ -15,6 +15,8 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
+from metisfl.analyses import quartiles
+from metisfl.analyses.across_groups import standardised_difference, total_of
 from metisfl.analyses.built_in import (
     CODES,
     MIN_SITES,
@@ -24,7 +26,7 @@ from metisfl.analyses.built_in import (
     listed,
     power_sums,
     presence,
-    round_step,
+    rounded,
 )
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
@@ -53,6 +55,11 @@ class Table(BuiltIn):
     def numbers(self) -> list[ColumnSpec]:
         return [column for column in self.variables if column.is_number]
 
+    @cached_property
+    def ranked(self) -> list[ColumnSpec]:
+        """The numbers that get quartiles."""
+        return [column for column in self.numbers if column.name in (self.spec.medians or ())]
+
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         if not self.masked:
@@ -70,6 +77,8 @@ class Table(BuiltIn):
                 "left_out": self.left_out(rows),
                 **{f"counts{i}": self._count(rows, column, group) for i, column in enumerate(self.variables)},
             }
+        if "searched" in question:
+            return {**rows.cache["counts"], **self._fine_histograms(rows, question)}
         if "wanted" not in question:
             return {**rows.cache["counts"], **(self._survey(rows, question) if MIN_SITES in question else {})}
         if "scales" in question:
@@ -90,6 +99,10 @@ class Table(BuiltIn):
         wanted = np.array([self._may_describe(counts[each.name]) for each in self.numbers], np.bool_).reshape(shape)
         if "verdicts" not in question:
             question = question.replace(**self._surveyed(question, totals))
+        if self.ranked and "quartiles" not in question:
+            question = self._search(question, totals, counts)
+            if "quartiles" not in question:
+                return question
         wanted &= question["verdicts"] == _SHOWN
         if wanted.any() and "wanted" not in question:
             return question.replace(wanted=wanted, centres=np.zeros(shape))
@@ -117,13 +130,60 @@ class Table(BuiltIn):
                 lines += self._category(column, counts[column.name], few[column.name], left_out)
         # The total would show the size of a group that is left out.
         rows = None if left_out.any() else int(sizes.sum())
-        groups = zip(self.groups, sizes, left_out, strict=True)
+        groups = [
+            Group(name=name, rows=None if is_left_out else int(size))
+            for name, size, is_left_out in zip(self.groups, sizes, left_out, strict=True)
+        ]
+        lines = [self._completed(line, groups, question) for line in lines]
+        problems = [*self._problems(question, sizes, counts, lines), *self._withheld_quartiles(question, groups, lines)]
         return TableResult(
-            **self.summary(rows, totals, self._problems(question, sizes, counts, lines)),
+            **self.summary(rows, totals, problems),
             by=self.spec.by,
-            groups=[Group(name=name, rows=None if is_left_out else int(size)) for name, size, is_left_out in groups],
+            groups=groups,
             characteristics=lines,
         )
+
+    def _completed(self, line: Characteristic, groups: list[Group], question: Question) -> Characteristic:
+        """With its total, its standardised difference, and its quartiles."""
+        cells, names = [*line.cells, total_of(line, groups)], [each.name for each in self.ranked]
+        if has_median := line.kind == "Number" and line.column in names:
+            found = zip(cells, question["quartiles"][names.index(line.column)], strict=True)
+            cells = [cell.model_copy(update=quartiles.fields(each)) for cell, each in found]
+        added = {"total": cells[-1], "standardised_difference": standardised_difference(line, groups)}
+        return line.model_copy(update={"cells": cells[:-1], "has_median": has_median, **(added if groups[1:] else {})})
+
+    def _fine_histograms(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """Of each ranked number in each group, and in all groups together."""
+        shape = (len(self.ranked), len(self.groups) + 1)
+        searched, grids = question.checked("searched", shape, 0, 1), question.checked("grids", (*shape, 2), -1e22, 1e22)
+        cells = np.zeros((*shape, quartiles.CELLS), np.int64)
+        for number, column in enumerate(self.ranked):
+            by_group = self._by_group(rows, column)
+            for group, values in enumerate([*by_group, np.concatenate(by_group)]):
+                if searched[number, group]:
+                    cells[number, group] = quartiles.histogram(values, grids[number, group])
+        return _with_sites(cells, question)
+
+    def _search(self, question: Question, totals: Arrays, counts: Mapping[str, Counts]) -> Question:
+        """The next question of the search. At its end, the question has `quartiles`, with NaN for withheld ones."""
+        present, missing = np.array([_parts(each, counts[each.name]) for each in self.ranked]).transpose(2, 0, 1)
+        if "searched" not in question:
+            few = np.array([self._by_column(question["few"])[each.name][:, 0] for each in self.ranked])
+            searched = _with_total((present >= self.table.min_count) & ~few & ~question["few_groups"], present)
+            return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
+        searched, cells, grids = question["searched"], totals["cells"], question["grids"].copy()
+        for place in map(tuple, np.argwhere(searched)):
+            grids[place] = quartiles.finer(cells[place], grids[place])
+        if (grids != question["grids"]).any():
+            return question.replace(grids=grids)
+        of_few = searched & np.broadcast_to(self.of_few_sites(question, totals, "others"), cells.shape).any(axis=-1)
+        has_count = _with_total(~self.small(missing), np.ones_like(present))
+        shown = _with_total((searched & ~of_few)[:, :-1], present) & ~of_few
+        found = np.full((*shown.shape, 4), np.nan)
+        for place in map(tuple, np.argwhere(shown)):
+            found[place] = quartiles.of(cells[place], grids[place], self.table.min_count, shows_count=has_count[place])
+        kept = {name: each for name, each in question.items() if name not in ("searched", "grids")}
+        return Question(**kept, quartiles=found, ranks_of_few=of_few.any(axis=1))
 
     def _survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """Which cells the site adds to, and which of its numbers are suspect."""
@@ -149,7 +209,7 @@ class Table(BuiltIn):
         }
 
     def _histograms(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """Of the first suspects. For each cell of a histogram, the site also says whether it has other values."""
+        """Of the first suspects."""
         shape = (len(self.numbers), len(self.groups))
         origins, scales = (
             question.checked("origins", shape, -1e21, 1e21),
@@ -163,9 +223,7 @@ class Table(BuiltIn):
                 place = tuple(chosen[index])
                 values = (by_group[place[1]] - origins[place]) / scales[place]
                 cells[index], powers[index] = rules.histogram(values), power_sums(values)
-        sizes = cells.sum(axis=1, keepdims=True)
-        # A single value is no constant that a reader could know.
-        return {"cells": cells, "powers": powers, **presence(question, others=(cells < sizes) | (sizes == 1))}
+        return {"powers": powers, **_with_sites(cells, question)}
 
     def _judge(self, question: Question, totals: Arrays) -> Question:
         suspects, verdicts = question["suspects"].copy(), question["verdicts"].copy()
@@ -226,7 +284,7 @@ class Table(BuiltIn):
                 # Values are often multiples of a unit, and then the exact mean fits only the true count.
                 unit = max(2 * deviation, 1.0 if counts[index, -2] == 0 else 0.0)
                 step = 2 * unit / int(parts[index].sum())
-                cells.append(Cell(mean=_rounded(mean, step), deviation=_rounded(deviation, step), rounded=True))
+                cells.append(Cell(mean=rounded(mean, step), deviation=rounded(deviation, step), rounded=True))
             else:
                 cells.append(Cell(count=cell.count, mean=mean, deviation=deviation if cell.count > 1 else None))
         yield Characteristic(column=column.name, kind="Number", cells=cells)
@@ -286,6 +344,38 @@ class Table(BuiltIn):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
 
+    def _withheld_quartiles(
+        self, question: Question, groups: list[Group], lines: list[Characteristic]
+    ) -> Iterator[Problem]:
+        of_sites = [each.name for each, few in zip(self.ranked, question.get("ranks_of_few", ()), strict=True) if few]
+        if of_sites:
+            yield self.few_sites(question, f"some medians of {listed(of_sites)} are hidden", "varying values", of_sites)
+        incomplete = (
+            line.column
+            for line in lines
+            if line.has_median and line.column not in of_sites
+            for cell, group in zip(line.cells, groups, strict=True)
+            if group.rows and cell.count != 0 and None in (cell.lower_quartile, cell.median, cell.upper_quartile)
+        )
+        if names := list(dict.fromkeys(incomplete)):
+            message = (
+                f"some medians or quartiles of {listed(names)} are hidden: they would show the values of fewer than "
+                f"{self.table.min_count} rows"
+            )
+            yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
+
+
+def _with_sites(cells: Counts, question: Question) -> dict[str, ArrayLike]:
+    """Histograms along the last axis. For each cell, the site also says whether it has other values."""
+    sizes = cells.sum(axis=-1, keepdims=True)
+    # A single value is no constant that a reader could know.
+    return {"cells": cells, **presence(question, others=(cells < sizes) | (sizes == 1))}
+
+
+def _with_total(shown: _Mask, present: Counts) -> _Mask:
+    """Adds a column for all groups together, which would tell of a group that has values and is not shown."""
+    return np.column_stack([shown, (shown | (present == 0)).all(axis=1) & shown.any(axis=1)])
+
 
 def _parts(column: ColumnSpec, counts: Counts) -> Counts:
     """The counts that a table shows, with the missing values last. A number has one for all its values."""
@@ -295,10 +385,3 @@ def _parts(column: ColumnSpec, counts: Counts) -> Counts:
 def _missing(column: ColumnSpec, cells: tuple[Cell, ...]) -> Iterator[Characteristic]:
     if any(cell.count != 0 for cell in cells):
         yield Characteristic(column=column.name, kind="Missing", cells=list(cells))
-
-
-def _rounded(value: float, least: float) -> float:
-    if not least:
-        return value
-    step = round_step(least)
-    return round(round(value / step) * step, 1 - math.floor(math.log10(step)))

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from metisfl import text
 from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Question, Rows
-from metisfl.api.analyses import Problem, ProblemReason
+from metisfl.api.analyses import ColumnLabel, Problem, ProblemReason
 from metisfl.disclosure import sites
 from metisfl.disclosure.counts import is_small
 from metisfl.spec.table import ColumnSpec
@@ -119,6 +119,11 @@ class BuiltIn(Analysis):
             "rows": None if rows is None else self.shown(rows),
             "rows_left_out": left_out,
             "min_count": self.table.min_count,
+            "labels": {
+                each.name: ColumnLabel(label=each.label, unit=each.unit)
+                for each in map(self.declared.__getitem__, self.columns)
+                if each.label or each.unit
+            },
             "problems": found,
             **self.event_values(self.spec.event),
         }
@@ -194,6 +199,14 @@ def round_step(least: float) -> float:
     """The smallest of 1, 2 and 5 times a power of ten that is not below `least`."""
     power = math.floor(math.log10(least))
     return next(step for factor in (1, 2, 5, 10, 20) if (step := float(f"{factor}e{power}")) >= least)
+
+
+def rounded(value: float, least: float) -> float:
+    """The nearest multiple of `round_step(least)`, or the value itself if `least` is 0."""
+    if not least:
+        return value
+    step = round_step(least)
+    return round(round(value / step) * step, 1 - math.floor(math.log10(step)))
 
 
 def triangle(matrix: Floats) -> Floats:

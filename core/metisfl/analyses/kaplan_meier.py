@@ -1,30 +1,37 @@
 """Kaplan-Meier curves and log-rank tests, from one sum: the events and censorings of each group in cells of time.
 
-Curves are computed on all cells, but shown only at some times. Most cells have at most one event, and a step at each
-would show each person's time.
+`curves` decides what is shown of each group.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping
+from decimal import Decimal
 from functools import cached_property
 
 import numpy as np
-from numpy.typing import ArrayLike, NDArray
+from numpy.typing import ArrayLike
 
 from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, presence, round_step, symmetric, triangle
-from metisfl.analyses.distributions import Z95, chi_square_p
+from metisfl.analyses.curves import Estimate, at_risk, withheld_median
+from metisfl.analyses.distributions import chi_square_p
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.newton import estimable
-from metisfl.api.analyses import Curve, CurvePoint, LogRankTest, Problem, ProblemReason, SurvivalResult
+from metisfl.api.analyses import Curve, LogRankTest, Problem, ProblemReason, SurvivalResult
 from metisfl.spec.analyses import time_cells
 
 _ROUND_TIMES = 200
-"""At most so many times, from 0 to the column's max, are round."""
+"""At most so many times of the usual follow-up are round."""
+
+_DEFAULT_TIMES = 7
+"""At most so many have numbers at risk, unless the entry names its own."""
 
 _FEWEST_CELLS = 50
 """With fewer, rounding changes the results visibly: 35 cells moved the lung study's χ² from 10.3 to 11.2."""
+
+_MOST_TIES = 1 / 30
+"""The share of the pairs of events that may be in one cell, as when events spread evenly over 30 cells."""
 
 
 class KaplanMeier(BuiltIn):
@@ -38,11 +45,6 @@ class KaplanMeier(BuiltIn):
         step = self.spec.step_of_time
         numerator, denominator = step.as_integer_ratio()
         return np.arange(time_cells(self.declared[named(self.spec.time)], step)) * float(numerator) / denominator
-
-    @cached_property
-    def stride(self) -> int:
-        """The cells from one round time to the next."""
-        return 1 if self.table.min_count == 1 else int(round_step(max((len(self.edges) - 1) / _ROUND_TIMES, 2)))
 
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
@@ -70,9 +72,16 @@ class KaplanMeier(BuiltIn):
         withheld = (few[0] & ~self.small(sizes)) | (few[1] & ~self.small(events))
         may_test = not (self.small([sizes, events]).any() or withheld.any())
         may_stratify = may_test and not self.of_few_sites(question, totals, "strata").any()
+        has_curve = (sizes >= self.table.min_count) & ~withheld
+        stride, is_rounded = self._stride(counts[has_curve]), bool(totals["rounds"])
+        chosen = self._chosen_cells(counts[has_curve], stride)
         curves = [
-            Curve(name=name) if is_withheld else self._curve(name, each)
-            for name, each, is_withheld in zip(self.groups, counts, withheld, strict=True)
+            Estimate(each, self.edges, stride, chosen, self.table.min_count).curve(name, is_rounded=is_rounded)
+            if is_shown
+            else Curve(name=name, **withheld_median())
+            if is_withheld or each.any()
+            else Curve(name=name, rows=0, events=0)
+            for name, each, is_shown, is_withheld in zip(self.groups, counts, has_curve, withheld, strict=True)
         ]
         problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
         if names := [self.groups[index] for index in np.flatnonzero(withheld)]:
@@ -88,6 +97,8 @@ class KaplanMeier(BuiltIn):
             event=named(self.spec.event),
             by=self.spec.by,
             time_step=float(self.spec.step_of_time),
+            times=self.edges[chosen].tolist(),
+            median_step=float(stride * self.spec.step_of_time) if stride > 1 or is_rounded else 0.0,
             curves=curves,
             log_rank=_test(*_log_rank_sums(counts)) if may_test else None,
             stratified_log_rank=_test(totals["excess"], symmetric(totals["variance"])) if may_stratify else None,
@@ -109,96 +120,51 @@ class KaplanMeier(BuiltIn):
         if names := [
             each.name
             for each, count in zip(curves, events, strict=True)
-            if count >= limit and each.rows and not each.points
+            if not self.small(count)
+            and each.rows
+            and not [point for point in each.points if point.survival < 1 or not count]
         ]:
-            message = (
-                f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows; "
-                f"check that the max of '{self.spec.time}' is near the longest time"
-            )
+            message = f"no curve for {listed(names)}: each of its points would leave fewer than {limit} events or rows"
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 
     def _coarseness(self, totals: Arrays) -> Iterator[Problem]:
-        if totals["rounds"] and not totals["counts"][..., _FEWEST_CELLS:].any():
+        """Judged by the bulk of the rows, so that a few long times do not decide."""
+        counts = totals["counts"].sum(axis=0)
+        events = counts[1].astype(np.float64)
+        tied, pairs = events @ (events - 1), events.sum() * (events.sum() - 1)
+        has_ties = not self.small(events.sum()) and tied > _MOST_TIES * pairs
+        if totals["rounds"] and (has_ties or _cell_of_share(counts, 0.9) < _FEWEST_CELLS):
             message = (
-                f"times were rounded up to fewer than {_FEWEST_CELLS} multiples of {self.spec.step_of_time}, so curves "
-                "and tests differ from those of the exact times; set a smaller timeStep"
+                f"rounding up to multiples of {self.spec.step_of_time} makes many times equal, so curves and tests "
+                "differ from those of the exact times; set a smaller timeStep"
             )
             yield Problem(reason=ProblemReason.COARSE_TIMES, message=message)
 
-    def _curve(self, name: str, counts: Counts) -> Curve:
-        censored, events = counts
-        rows, risk = int(counts.sum()), _at_risk(counts)
-        if self.small(rows):
-            return Curve(name=name)
-        survival = np.cumprod(1 - events / np.maximum(risk, 1))
-        greenwood = np.cumsum(events / np.maximum(risk * (risk - events), 1))
-        remaining, ended, lost = risk - events - censored, events.cumsum(), censored.cumsum()
-        # Rows less events are the censored rows, in all and between two numbers at risk.
-        shows_events = not self.small([ended[-1], lost[-1]]).any()
-        points, ended_before, lost_before = [], 0, 0
-        for cell in self._shown_cells(rows, events, remaining):
-            shows_risk = shows_events and not self.small([lost[cell] - lost_before, lost[-1] - lost[cell]]).any()
-            points.append(
-                CurvePoint(
-                    time=self.edges[cell],
-                    **_estimate(float(survival[cell]), float(greenwood[cell])),
-                    at_risk=int(remaining[cell]) if shows_risk else None,
-                    events=int(ended[cell] - ended_before) if shows_events else None,
-                )
-            )
-            ended_before, lost_before = ended[cell], lost[cell] if shows_risk else lost_before
-        halved = np.flatnonzero(self._is_round(events) & (survival <= 0.5 + 1e-12))
-        has_median = points and len(halved) and not self._few_remain(events, remaining)[halved[0]]
-        return Curve(
-            name=name,
-            rows=rows,
-            events=int(ended[-1]) if shows_events else None,
-            points=points,
-            median=self.edges[halved[0]] if has_median else None,
-        )
+    def _stride(self, counts: Counts) -> int:
+        """The cells from one round time to the next. Neither a generous max nor a few long times widen it."""
+        if self.table.min_count == 1:
+            return 1
+        span = min(len(self.edges) - 1, 4 * _cell_of_share(counts, 0.75))
+        return int(round_step(max(span / _ROUND_TIMES, 2)))
 
-    def _is_round(self, events: Counts) -> NDArray[np.bool_]:
-        """The cells whose time says nothing about one person: it is fixed in advance, or many have an event at it."""
-        is_round = events >= self.table.min_count
-        is_round[:: self.stride] = is_round[-1] = True
-        return np.asarray(is_round)
-
-    def _few_remain(self, events: Counts, remaining: Counts) -> NDArray[np.bool_]:
-        """If the last rows are few, this includes the cells after them, which would show the longest time."""
-        last = remaining[self._is_round(events) & (remaining > 0)][-1:]
-        return np.asarray(self.small(remaining) | ((remaining == 0) & self.small(last).any()))
-
-    def _shown_cells(self, rows: int, events: Counts, remaining: Counts) -> Iterator[int]:
-        """Each has `minCount` events since the one before, and leaves no small number of events or rows."""
-        ended, before = events.cumsum(), 0
-        # If few rows have no event, the last level of the curve shows their number, also after they are censored.
-        leaves_few = self.small([ended[-1] - ended, rows - ended]).any(axis=0) | self._few_remain(events, remaining)
-        for cell in np.flatnonzero(self._is_round(events) & ~leaves_few):
-            if ended[cell] - before >= self.table.min_count:
-                before = ended[cell]
-                yield int(cell)
+    def _chosen_cells(self, counts: Counts, stride: int) -> list[int]:
+        """Those of the entry's `times`. By default, a few round times at which a tenth of the rows are left."""
+        if self.spec.times is not None:
+            return sorted({int(Decimal(time) / self.spec.step_of_time) for time in self.spec.times})
+        end = _cell_of_share(counts, 0.9)
+        distance = stride * math.ceil(round_step(max(end / _DEFAULT_TIMES, 1)) / stride)
+        return list(range(distance, end, distance))
 
 
-def _at_risk(counts: Counts) -> Floats:
-    """Shape (…, cells), from (…, 2, cells). Rows that are censored in a cell are at risk in it."""
-    return np.asarray(counts.sum(axis=-2)[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)
-
-
-def _estimate(survival: float, greenwood: float) -> dict[str, float]:
-    if not survival:
-        return {"survival": 0.0}
-    factor = math.exp(Z95 * math.sqrt(greenwood) / -math.log(survival))
-    return {
-        "survival": survival,
-        "standard_error": survival * math.sqrt(greenwood),
-        "lower": survival**factor,
-        "upper": survival ** (1 / factor),
-    }
+def _cell_of_share(counts: Counts, share: float) -> int:
+    """The first cell by whose end this share of the rows have left. `counts`: shape (…, cells)."""
+    gone = counts.reshape(-1, counts.shape[-1]).sum(axis=0).cumsum()
+    return int(gone.searchsorted(share * gone[-1]))
 
 
 def _log_rank_sums(counts: Counts) -> tuple[Floats, Floats]:
     """Observed less expected events of each group, and their covariance."""
-    risk, events = _at_risk(counts), counts[:, 1]
+    risk, events = at_risk(counts), counts[:, 1]
     all_risk, all_events = risk.sum(axis=0), events.sum(axis=0)
     shares = risk / np.maximum(all_risk, 1)
     weights = all_events * (all_risk - all_events) / np.maximum(all_risk - 1, 1)

@@ -45,7 +45,7 @@ class ProblemReason(StrEnum):
     OVERDISPERSION = "Overdispersion"
     """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom."""
     COARSE_TIMES = "CoarseTimes"
-    """Times were rounded to fewer than 50 multiples of timeStep."""
+    """Rounding to multiples of timeStep makes many times equal."""
     COARSE_BINS = "CoarseBins"
     """The values of a column lie on such different scales that the bins of trees merge many of them."""
     COUNTS_WITHHELD = "CountsWithheld"
@@ -69,11 +69,19 @@ _Sites: TypeAlias = Annotated[
 ]
 
 
+class ColumnLabel(_Document):
+    """As declared in spec.table."""
+
+    label: str | None = None
+    unit: str | None = None
+
+
 class _Result(_Document):
     rows: int | None = Field(default=None, description="The rows that were used, one for each person")
     sites: _Sites = None
     rows_left_out: int | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: int = 1
+    labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have a label or a unit")
     problems: list[Problem] = []
 
 
@@ -136,6 +144,10 @@ class Cell(_Document):
     mean: float | None = None
     deviation: float | None = Field(default=None, description="Standard deviation, with n - 1 as divisor")
     rounded: bool = Field(default=False, description="Mean and deviation are rounded, to hide a few missing values")
+    median: float | None = None
+    lower_quartile: float | None = None
+    upper_quartile: float | None = None
+    quartile_step: float | None = Field(default=None, description="Median and quartiles are rounded by less than this")
 
 
 class Characteristic(_Document):
@@ -145,6 +157,11 @@ class Characteristic(_Document):
     kind: Literal["Number", "Value", "Missing"]
     value: str | None = None
     cells: list[Cell] = Field(description="In the order of the groups")
+    has_median: bool = Field(default=False, description="The analysis lists the column under medians")
+    total: Cell | None = Field(default=None, description="Of all groups, if there are several")
+    standardised_difference: float | None = Field(
+        default=None, description="The largest between two groups, without its sign; approximate if a cell is rounded"
+    )
 
 
 class TableResult(_Result):
@@ -157,7 +174,8 @@ class TableResult(_Result):
 
 
 class CurvePoint(_Document):
-    """The Kaplan-Meier estimate at a time. At least `minCount` events lie between two points."""
+    """The Kaplan-Meier estimate at a time. At least `minCount` events lie between two points, or none before the
+    last. The estimate between two points is only known to lie between theirs."""
 
     time: float
     survival: float
@@ -168,6 +186,22 @@ class CurvePoint(_Document):
     events: int | None = Field(default=None, description="Since the previous point")
 
 
+class SurvivalAt(_Document):
+    """A group at one of the result's `times`. The fields are those of a point."""
+
+    time: float
+    survival: float | None = Field(default=None, description="Null if it is withheld, or after the longest time")
+    standard_error: float | None = None
+    lower: float | None = None
+    upper: float | None = None
+    at_risk: int | None = None
+    at_risk_least: int | None = Field(default=None, description="With atRiskMost, the bounds of a withheld atRisk")
+    at_risk_most: int | None = None
+
+
+MedianStatus: TypeAlias = Literal["Reached", "NotReached", "Withheld"]
+
+
 class Curve(_Document):
     """The survival of one group. It begins with 1 at time 0, which is not among the points."""
 
@@ -176,6 +210,11 @@ class Curve(_Document):
     events: int | None = None
     points: list[CurvePoint] = []
     median: float | None = Field(default=None, description="Rounded up to a time at which a point could be")
+    median_status: MedianStatus | None = Field(default=None, description="Null without rows, and from release 0.3.0")
+    median_lower: float | None = Field(default=None, description="By Brookmeyer and Crowley; rounded down")
+    median_upper: float | None = Field(default=None, description="Rounded up")
+    median_upper_status: MedianStatus | None = None
+    at_times: list[SurvivalAt] = []
 
 
 class LogRankTest(_Document):
@@ -194,6 +233,10 @@ class SurvivalResult(_ResultOfEvents):
     event: str
     by: str | None = None
     time_step: float
+    times: list[float] = Field(default=[], description="Those of each curve's atTimes")
+    median_step: float | None = Field(
+        default=None, description="Medians and their limits are rounded by at most this; 0 if they are exact"
+    )
     curves: list[Curve] = []
     log_rank: LogRankTest | None = None
     stratified_log_rank: LogRankTest | None = Field(default=None, description="With the sites as strata")

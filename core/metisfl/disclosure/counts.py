@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections.abc import Collection, Iterable
+
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
@@ -23,6 +26,34 @@ def hidden_parts(counts: NDArray[np.int64], min_count: int, of_few_sites: ArrayL
                 if counts[hidden].sum() > small.sum() + min_count:  # Otherwise, each is at its lower bound.
                     break
     return np.asarray(hidden)
+
+
+def spaced(running: NDArray[np.int64], candidates: Iterable[int], min_count: int) -> list[int]:
+    """The places, in ascending order, at which a running total may be shown: no small count lies between two of them,
+    before the first, or after the last. `candidates`: places, of which earlier ones have priority."""
+    places, levels = set[int](), [0, int(running[-1])]
+    for place in candidates:
+        level = int(running[place])
+        index = bisect_left(levels, level)
+        if levels[index] == level:
+            places.add(place)
+        elif min(level - levels[index - 1], levels[index] - level) >= min_count:
+            places.add(place)
+            levels.insert(index, level)
+    return sorted(places)
+
+
+def bounds_of(running: NDArray[np.int64], shown: Collection[int], place: int, min_count: int) -> NDArray[np.int64]:
+    """The least and the most that a reader may learn of a running total at a place: its nearest `shown` values, and
+    that it is less than `min_count` from one of them. They must be far enough apart for each small count to fit."""
+    low = max((running[each] for each in shown if each <= place), default=0)
+    high = min((running[each] for each in shown if each >= place), default=running[-1])
+    if high - low >= 2 * min_count:
+        if running[place] - low < min_count:
+            high = low + min_count - 1
+        elif high - running[place] < min_count:
+            low = high - min_count + 1
+    return np.array([low, high])
 
 
 def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]:

@@ -68,6 +68,15 @@ def shows_few_rows(counts: _Counts, squares: float, min_count: int) -> bool:
     return bool(exceptions(counts, squares, min_count)) or has_rare_value(counts, min_count)
 
 
+def may_show_rank(counts: _Counts, rank: int, min_count: int) -> bool:
+    """Whether the value of the row with this rank, from 1, may be shown as a quantile. `counts`: a fine histogram.
+
+    The row is not among the few at either end, nor one of a few exceptions beside values that many rows share.
+    """
+    is_usual = max(counts[counts.cumsum().searchsorted(rank)], counts[counts < min_count].sum()) >= min_count
+    return bool(is_usual and min_count <= rank <= counts.sum() + 1 - min_count)
+
+
 def is_suspect(own: _Floats, min_count: int) -> bool:
     """Whether a site's values could be part of a number that shows a few rows or a few sites. If those of no site
     could, nobody needs to send a histogram."""

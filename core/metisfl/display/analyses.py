@@ -9,8 +9,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from metisfl.api.analyses import (
     AnalysisResult,
     Cell,
+    Characteristic,
+    ColumnLabel,
+    Curve,
+    CurvePoint,
     LogRankTest,
+    MedianStatus,
     RegressionResult,
+    SurvivalAt,
     SurvivalResult,
     TableResult,
     Term,
@@ -21,6 +27,7 @@ from metisfl.display.formatting import number, printable
 from metisfl.text import plural
 
 _HIDDEN = "-"
+_WITHOUT_TIME: Mapping[MedianStatus | None, str] = {"NotReached": "not reached", "Withheld": "withheld"}
 _MAX_DECIMALS = 8
 _MAX_FEATURES = 10
 _MAX_POINTS = 12
@@ -63,11 +70,13 @@ def _regression(result: RegressionResult) -> Iterator[str]:
         yield _heading(what, row=result.rows, event=result.events)
     rows, column = [], None
     for term in result.terms:
+        name = term.name if term.column is None else _title(result, term.column)
         if term.reference is not None and term.column != column:
             counts = _of_value(term.reference_rows, term.reference_events)
-            rows.append([f"{term.column}={term.reference}", "", "", "reference", "", *counts])
+            rows.append([f"{name}={term.reference}", "", "", "reference", "", *counts])
         column = term.column
-        rows.append([*_term(term, has_ratio=result.ratio_name is not None), *_of_value(term.rows, term.events)])
+        name += "" if term.value is None else f"={term.value}"
+        rows.append([name, *_term(term, has_ratio=result.ratio_name is not None), *_of_value(term.rows, term.events)])
     title = f"{(result.ratio_name or 'coefficient').lower()} (95 % CI)"
     titles = ["term", "coefficient", "standard error", title, "p"]
     titles += [name for index, name in enumerate(("rows", "events"), len(titles)) if any(row[index] for row in rows)]
@@ -80,26 +89,50 @@ def _of_value(*counts: int | None) -> list[str]:
 
 def _term(term: Term, *, has_ratio: bool) -> list[str]:
     if term.estimate is None:
-        return [term.name, "", "", "not estimable", ""]
+        return ["", "", "not estimable", ""]
     shown = (term.ratio, term.ratio_lower, term.ratio_upper) if has_ratio else (term.estimate, term.lower, term.upper)
     error = "" if term.standard_error is None else number(term.standard_error)
-    return [term.name, number(term.estimate), error, _interval(*shown), _p(term.p)]
+    return [number(term.estimate), error, _interval(*shown), _p(term.p)]
 
 
 def _baseline(result: TableResult) -> Iterator[str]:
-    yield _heading("Baseline characteristics" + (f" by {result.by}" if result.by else ""), row=result.rows)
+    by = f" by {_title(result, result.by)}" if result.by else ""
+    yield _heading(f"Baseline characteristics{by}", row=result.rows)
+    has_total = any(line.total for line in result.characteristics)
+    groups = [(group.name, group.rows) for group in result.groups] + [("total", result.rows)] * has_total
+    titles = ["", *(name if size is None else f"{name} (n = {size})" for name, size in groups), *["SMD"] * has_total]
     rows, column = [], None
     for line in result.characteristics:
-        is_number = line.kind == "Number"
-        if not is_number and line.column != column:
-            rows.append([f"{line.column}, n (%)", *[""] * len(line.cells)])
+        title, cells = _title(result, line.column), [*line.cells, *filter(None, [line.total])]
+        difference = [_difference(line)] * has_total
+        if line.kind == "Number":
+            rows.append([f"{title}, mean (SD)", *map(_mean, cells), *difference])
+            rows += [[f"{title}, median (Q1 to Q3)", *map(_quartiles, cells), *[""] * has_total]] * line.has_median
+        else:
+            rows += [[f"{title}, n (%)", *[""] * len(titles[1:])]] * (line.column != column)
+            rows.append([f"  {line.value if line.kind == 'Value' else 'missing'}", *map(_count, cells), *difference])
         column = line.column
-        label = f"{column}, mean (SD)" if is_number else f"  {line.value if line.kind == 'Value' else 'missing'}"
-        rows.append([label, *(_mean(cell) if is_number else _count(cell) for cell in line.cells)])
-    groups = [group.name if group.rows is None else f"{group.name} (n = {group.rows})" for group in result.groups]
-    yield from _table(["", *groups], rows)
-    if any(_HIDDEN in row[1:] for row in rows):
+    yield from _table(titles, rows)
+    if any(_HIDDEN in text.replace("(", " ").replace(")", " ").split() for row in rows for text in row[1:]):
         yield f"{_HIDDEN} is unknown, or would reveal a count below {result.min_count}"
+    if any(cell.rounded for line in result.characteristics for cell in line.cells):
+        yield "≈ is rounded, to hide how few values are missing"
+    if any(line.has_median for line in result.characteristics):
+        yield "medians and quartiles are rounded, by about a twentieth of their distance at most"
+    if has_total:
+        yield "SMD: the largest standardised mean difference between two groups"
+
+
+def _difference(line: Characteristic) -> str:
+    if line.standardised_difference is None:
+        return _HIDDEN
+    return f"{'≈' * any(cell.rounded for cell in line.cells)}{line.standardised_difference:.2f}"
+
+
+def _quartiles(cell: Cell) -> str:
+    if cell.quartile_step is None:
+        return _HIDDEN
+    return f"{_known(cell.median)} ({_known(cell.lower_quartile)} to {_known(cell.upper_quartile)})"
 
 
 def _mean(cell: Cell) -> str:
@@ -115,21 +148,49 @@ def _count(cell: Cell) -> str:
 
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
-    by = f"; by {result.by}" if result.by else ""
+    group, time = _title(result, result.by) if result.by else "group", _title(result, result.time)
+    by = f"; by {group}" if result.by else ""
     yield _heading(f"Kaplan-Meier estimate; event {_event(result.event, result)}{by}", row=result.rows)
-    groups = [[curve.name, _known(curve.rows), _known(curve.events), _known(curve.median)] for curve in result.curves]
-    yield from _table([result.by or "group", "rows", "events", f"median {result.time}"], groups)
+    groups = [[curve.name, _known(curve.rows), _known(curve.events), _median(curve)] for curve in result.curves]
+    yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], groups)
+    if any(curve.median is not None or curve.median_lower is not None for curve in result.curves):
+        if result.median_step:
+            yield f"medians are rounded up, and their intervals outwards, by at most {_known(result.median_step)}"
+        elif result.median_step is None and result.min_count > 1:
+            yield "medians are rounded up"
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
         if test is not None:
             yield f"{name}: {_test(test)}"
+    titles = [group, time, "survival (95 % CI)", "still at risk"]
+    if chosen := [_survival_at(curve, each) for curve in result.curves for each in curve.at_times]:
+        yield from _table(titles, chosen)
+        if any(row[2] == _HIDDEN or not row[3].isdigit() for row in chosen):
+            yield f"{_HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
+        yield "the report and the CSV files have the curves"
+        return
     points = [
-        [curve.name, _known(point.time), _interval(point.survival, point.lower, point.upper), _known(point.at_risk)]
+        _survival_at(curve, point)
         for curve in result.curves
         for point in curve.points[::-1][:: -(-len(curve.points) // _MAX_POINTS) or 1][::-1]
     ]
-    yield from _table([result.by or "group", result.time, "survival (95 % CI)", "still at risk"], points)
+    yield from _table(titles, points)
     if len(points) < (count := sum(len(curve.points) for curve in result.curves)):
         yield f"{len(points)} of {count} steps; the report and the CSV files have all"
+
+
+def _survival_at(curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
+    risk = _known(at.at_risk)
+    if isinstance(at, SurvivalAt) and at.at_risk_least is not None:
+        risk = " to ".join(map(str, dict.fromkeys([at.at_risk_least, at.at_risk_most])))
+    return [curve.name, _known(at.time), _interval(at.survival, at.lower, at.upper), risk]
+
+
+def _median(curve: Curve) -> str:
+    median = _WITHOUT_TIME.get(curve.median_status, _known(curve.median))
+    if curve.median_lower is None:
+        return median
+    upper = _WITHOUT_TIME.get(curve.median_upper_status, _known(curve.median_upper))
+    return f"{median} ({_known(curve.median_lower)} to {upper})"
 
 
 def _test(test: LogRankTest) -> str:
@@ -149,7 +210,14 @@ def _trees(result: TreesResult) -> Iterator[str]:
 
 def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:
     """The column, with the value that is modelled if it has two."""
-    return column if result.event_value is None else f"{column} = {result.event_value} against {result.event_reference}"
+    title = _title(result, column)
+    return title if result.event_value is None else f"{title} = {result.event_value} against {result.event_reference}"
+
+
+def _title(result: RegressionResult | TableResult | SurvivalResult | TreesResult, column: str) -> str:
+    """What a paper calls the column."""
+    declared = result.labels.get(column, ColumnLabel())
+    return (declared.label or column) + (f" ({declared.unit})" if declared.unit else "")
 
 
 def _heading(what: str, **counts: int | None) -> str:

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from enum import StrEnum
+from fractions import Fraction
 from typing import Annotated
 
 from pydantic import Field
@@ -22,6 +23,9 @@ MAX_TERMS = 200
 MAX_WORDS = 1_000_000
 MAX_TIME_CELLS = 200_000
 """Of all groups together."""
+
+MAX_MEDIANS = 200
+"""Of a table. Their histograms then fit into one message."""
 
 _FEWEST_BINS, _MOST_BINS = 64, 256
 _COUNTS_PER_BIN = 5
@@ -67,6 +71,9 @@ class AnalysisSpec(SpecModel):
     columns: ColumnNames | None = None
     """Table, Custom: the columns that it reads. Default: all."""
 
+    medians: ColumnNames | None = None
+    """Table: those of its numbers that also get a median and quartiles. Sites send histograms of them."""
+
     family: Family | None = None
     """Glm: Binomial for logistic regression, Poisson for counts, Gaussian for linear regression. BoostedTrees:
     Binomial or Gaussian; by default Binomial if the outcome has only 0 and 1, or is a category."""
@@ -95,6 +102,10 @@ class AnalysisSpec(SpecModel):
 
     time_step: PositiveDecimalString | None = None
     """KaplanMeier: times are rounded up to multiples of this before sites count them. Default: 1."""
+
+    times: Annotated[list[PositiveDecimalString], Field(min_length=1, max_length=20)] | None = None
+    """KaplanMeier: the times at which the result has each group's survival and number at risk. They are multiples of
+    timeStep. Default: a few round times."""
 
     trees: Annotated[int, Field(ge=1, le=500)] | None = None
     """BoostedTrees: the number of trees. Default: 50."""
@@ -165,6 +176,13 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
     for field, name in {"event": entry.event, "outcome": entry.outcome if is_binary else None}.items():
         if name is not None and len(values := columns[name].values or "01") != 2:
             yield f"{field} must be a number or a category of two values, and '{name}' has {len(values)}"
+    described = [name for name in entry.variables(table) if columns[name].is_number]
+    if others := [name for name in entry.medians or () if name not in described]:
+        yield f"medians must name numbers among its columns, and '{others[0]}' is not one"
+    if entry.time is not None and (longest := columns[entry.time].max) is not None:
+        for time in entry.times or ():
+            if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):
+                yield f"times must be multiples of timeStep up to the max of '{entry.time}', and {time} is not"
     yield from _excesses(entry, columns, [columns[name] for name in entry.variables(table)])
 
 
@@ -190,12 +208,14 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
                 )
         case AnalysisType.TABLE if groups * (44 * numbers + values + len(variables) + 1) > MAX_WORDS:
             yield "it has too many cells; name fewer columns, or divide it into several analyses"
+        case AnalysisType.TABLE if (groups + 1) * len(entry.medians or ()) > MAX_MEDIANS:
+            yield f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
 
 
 _FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
-    AnalysisType.TABLE: ((), ("by", "columns")),
+    AnalysisType.TABLE: ((), ("by", "columns", "medians")),
     AnalysisType.GLM: (("family", "outcome", "terms"), ("exposure", "errors")),
-    AnalysisType.KAPLAN_MEIER: (("time", "event"), ("by", "timeStep")),
+    AnalysisType.KAPLAN_MEIER: (("time", "event"), ("by", "timeStep", "times")),
     AnalysisType.COX: (("time", "event", "terms"), ()),
     AnalysisType.BOOSTED_TREES: (("outcome",), ("family", "terms", "trees", "maxDepth", "learningRate")),
     AnalysisType.CUSTOM: (("entrypoint",), ("columns", "parameters")),

@@ -76,6 +76,12 @@ class ColumnSpec(SpecModel):
     """Category: all possible values. A table with another value is refused. They are declared, because values that
     are collected from the tables could identify people."""
 
+    label: Text | None = None
+    """What the tables and figures of analyses call the column. Default: its name."""
+
+    unit: Text | None = None
+    """Shown after the label, such as mmHg. No value is converted."""
+
     @property
     def is_number(self) -> bool:
         return self.type is ColumnType.NUMBER

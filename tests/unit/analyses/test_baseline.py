@@ -88,3 +88,40 @@ def test_without_masks_a_site_refuses_small_groups_instead_of_leaving_them_out()
     frame = patients()
     with pytest.raises(AnalysisError, match="fewer than 11 values of 'age' in a group"):
         run(frame.assign(age=frame.age[:40]), masked=False, **TABLE)
+
+
+def quartiles(values, min_count=11):
+    result = run(pd.DataFrame({"x": values}), min_count, type="Table", medians=["x"])
+    cell = result.characteristics[0].cells[0]
+    return cell.lower_quartile, cell.median, cell.upper_quartile
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ([0] * 100, (0, 0, 0)),
+        ([-2.5] * 50 + [1e19] * 3, (-2.5, -2.5, -2.5)),
+        ([1.7e9 + each for each in range(101)], (1.7e9 + 25, 1.7e9 + 50, 1.7e9 + 75)),
+        ([each * 1e-9 for each in range(101)], (25e-9, 50e-9, 75e-9)),
+        ([1] * 50 + [2] * 50, (1, 1.5, 2)),
+        ([1] * 50 + [2] * 50 + [np.nan], (1, 1, 2)),
+        (range(30), (None, 14.5, None)),
+        ([50] * 50 + [73] + [100] * 50, (50, None, 100)),
+    ],
+)
+def test_quartiles_have_any_scale_and_show_no_few_rows(values, expected):
+    assert quartiles(values) == expected
+
+
+def test_quartiles_of_a_number_that_varies_at_one_site_are_withheld():
+    frame = patients()
+    frame["dose"] = frame.dose.where(frame.index > 9, 1e9).where(frame.site == 0, 0)
+    result = run(frame, min_sites=3, **TABLE, columns=["dose"], medians=["dose"])
+    (line,) = result.characteristics
+    assert [cell.median for cell in (*line.cells, line.total)] == [None] * 3
+    assert reasons(result)["FewSites"] == ["dose"]
+
+
+def test_only_numbers_of_the_table_have_medians():
+    with pytest.raises(AnalysisError, match="medians must name numbers among its columns, and 'stage' is not one"):
+        run(patients(), **TABLE, medians=["age", "stage"])

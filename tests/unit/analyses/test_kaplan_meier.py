@@ -23,6 +23,10 @@ def test_the_lung_study_has_its_published_figures():
     after_a_year = [[point for point in curve.points if point.time <= 365][-1].survival for curve in result.curves]
     assert after_a_year == pytest.approx([0.33608783, 0.52646303])
     assert result.log_rank.chi_square == pytest.approx(10.326742)
+    # As R prints them with conf.type = "log-log".
+    assert [(curve.median_lower, curve.median_upper) for curve in result.curves] == [(210, 306), (345, 524)]
+    merged = run(frame, **CURVES | {"by": "sex"}, times=["365"])
+    assert [curve.at_times[0].survival for curve in merged.curves] == pytest.approx(after_a_year)
 
 
 @pytest.mark.parametrize("min_count", [1, 11])
@@ -52,13 +56,15 @@ def test_no_small_count_and_no_single_time_is_shown(seed):
     frame = patients(30 + 24 * seed, seed)
     if seed % 4 == 0:
         frame["died"] = 1.0 * (frame.index > seed / 2)
-    result = run(frame, **CURVES)
+    result = run(frame, **CURVES, times=["30", "90", "95", "100", "365", "900"] if seed % 2 else None)
     for curve, (_, rows) in zip(result.curves, frame.groupby("stage", observed=False), strict=True):
-        times = np.array([point.time for point in curve.points])
-        assert not (np.append(times, curve.median or 0) % 10).any()
+        shown = {each.time: each for each in (*curve.at_times, *curve.points) if each.survival is not None}
+        times = np.array(sorted(shown))
+        limits = [each or 0 for each in (curve.median, curve.median_lower, curve.median_upper)]
+        assert not (np.append(times, limits) % 5).any()
         ended = [rows.died[rows.time <= time].sum() for time in (-1, *times, np.inf)]
         counts = [curve.rows, *(np.diff(ended) if len(times) else ()), *((rows.time > time).sum() for time in times)]
-        known = [(point.time, point.at_risk) for point in curve.points if point.at_risk is not None]
+        known = [(point.time, point.at_risk) for point in map(shown.get, times) if point.at_risk is not None]
         if curve.events is not None:
             edges = [-1, *(time for time, _ in known), np.inf]
             counts += [curve.events, *np.diff([(1 - rows.died[rows.time <= time]).sum() for time in edges])]
@@ -77,20 +83,52 @@ def test_a_small_group_cannot_be_found_by_subtraction():
 def test_the_end_of_a_curve_does_not_show_a_few_survivors():
     frame = pd.DataFrame({"time": np.minimum(np.arange(1, 101), 98) * 10.0, "died": 1.0 * (np.arange(100) < 97)})
     curve = run(frame, **CURVES | {"by": None}).curves[0]
-    assert (curve.rows, curve.events, curve.points[-1].survival) == (100, None, pytest.approx(0.23))
+    assert (curve.rows, curve.events, curve.points[-1].survival) == (100, None, pytest.approx(0.2))
 
 
 def test_a_curve_ends_before_the_longest_time_of_a_single_person():
     frame = pd.DataFrame({"time": [*range(10, 300, 10), 1001], "died": 1.0})
-    assert [point.time for point in run(frame, **CURVES | {"by": None}).curves[0].points] == [110]
+    assert [point.time for point in run(frame, **CURVES | {"by": None}).curves[0].points] == [150]
     together = frame.assign(time=np.minimum(frame.time, 200))
-    assert [point.time for point in run(together, **CURVES | {"by": None}).curves[0].points] == [110, 200]
+    assert [point.time for point in run(together, **CURVES | {"by": None}).curves[0].points] == [150, 200]
 
 
 def test_the_median_is_not_the_time_of_the_last_person():
     frame = pd.DataFrame({"time": [*[10] * 11, *[20] * 11, *[30] * 60, 1001], "died": [*[1.0] * 22, *[0.0] * 60, 1.0]})
     curve = run(frame, **CURVES | {"by": None}).curves[0]
-    assert ([point.time for point in curve.points], curve.median) == ([10], None)
+    assert (curve.points[-1].survival, curve.median, curve.median_status) == (pytest.approx(72 / 83), None, "Withheld")
+
+
+def test_a_group_without_events_has_a_level_curve_until_its_last_time():
+    frame = patients()
+    frame.loc[frame.stage == "II", ["time", "died"]] = 180, 0
+    result = run(frame, **CURVES, times=["90", "365"])
+    curve = result.curves[1]
+    assert [(point.time, point.survival, point.lower) for point in curve.points] == [(180, 1, None)]
+    assert [(each.survival, each.at_risk) for each in curve.at_times] == [(1, curve.rows), (None, None)]
+    assert (curve.events, curve.median_status, result.problems) == (0, "NotReached", [])
+
+
+def test_neither_a_generous_max_nor_a_few_long_times_make_medians_coarse():
+    frame = patients().eval("time = ceil(time / 10)")
+    frame.loc[:2, "time"] = 1100
+    result = run(frame, **CURVES)
+    assert result.median_step == 2
+    for curve, (_, rows) in zip(result.curves, frame.groupby("stage"), strict=True):
+        assert 0 <= curve.median - KaplanMeierFitter().fit(rows.time, rows.died).median_survival_time_ < 2
+
+
+@pytest.mark.parametrize("long_times", [2, 200])
+def test_long_times_do_not_hide_that_most_events_share_a_step(long_times):
+    frame = patients().eval("time = time / 365.25")
+    frame.loc[: long_times - 1, "time"] = 1000
+    assert "CoarseTimes" in reasons(run(frame, **CURVES))
+
+
+@pytest.mark.parametrize("time", ["365", "1400"])
+def test_a_chosen_time_ends_a_cell(time):
+    with pytest.raises(AnalysisError, match=f"multiples of timeStep up to the max of 'time', and {time} is not"):
+        run(patients(), **CURVES, time_step="7", times=["364", time])
 
 
 def test_a_curve_without_points_says_why():

@@ -33,22 +33,35 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
     assert shown.exit_code == 0
     assert all(character.isprintable() for character in shown.stdout.replace("\n", ""))
     for line in (
-        "change, mean (SD) -2.50 (0.012) -2.50 (0.012)",
-        "pulse, mean (SD) ≈140.6 (25) -",
-        "missing 30 (33.3) -",
+        "change, mean (SD) -2.50 (0.012) -2.50 (0.012) -2.50 (0.012) 0.00",
+        "change, median (Q1 to Q3) -3 (-4.5 to -) -3 (-4.5 to -) -3 (-4.5 to -)",
+        "pulse, mean (SD) ≈140.6 (25) - - -",
+        "missing 30 (33.3) - - -",
         "odds: Logistic regression; outcome ill; 180 rows, 66 events",
         f"{MARKUP} 0.6931 0.2 2.00 (1.35 to 2.96) <0.001",
-        "stage?[2J?=I reference",
-        "stage?[2J?=II -0.6931 0.35 0.50 (0.25 to 0.99) 0.048",
+        "stage?[2J?=I reference 90",
+        "stage?[2J?=II -0.6931 0.35 0.50 (0.25 to 0.99) 0.048 90 40",
         f"stage?[2J?={FORMULA} not estimable",
         f"warning: Separation: {FORMULA} cannot be estimated",
         "age -0.004 0.001 -0.0040 (-0.0060 to -0.0020) <0.001",
         "log-rank test: chi-square = 10.33, df = 2, p = 0.006",
-        "b 300 0.70 (0.60 to 0.75) 40",
+        "arm rows events median Follow-up (days) (95 % CI)",
+        f"{MARKUP} 90 33 200 (150 to not reached)",
+        "b 90 11 not reached",
+        "c 90 0 withheld",
+        "medians are rounded up, and their intervals outwards, by at most 10",
+        f"{MARKUP} 250 - 40 to 50",
         "on the held-out rows: auc 0.884",
         "+total: -3",
     ):
         assert line in lines
+
+
+def test_a_curve_without_chosen_times_is_printed_by_its_steps(run):
+    document = json.loads(results().to_json())
+    del document["curves"]["curves"][0]["atTimes"]
+    (run / "results.json").write_text(json.dumps(document))
+    assert "b 300 0.70 (0.60 to 0.75) 40" in " ".join(command(run).stdout.split())
 
 
 def test_a_narrow_interval_has_more_decimals(run):
@@ -73,7 +86,15 @@ def test_files_have_all_digits_and_the_problems(run):
     assert command(run, "-o", run / "new" / "tables").exit_code == 0
     written = {file.name: file for file in (run / "new" / "tables").iterdir()}
     assert set(written) == {
-        *("baseline.csv", "odds.csv", "odds_problems.csv", "linear.csv", "mine.csv"),
+        *(
+            "baseline.csv",
+            "odds.csv",
+            "odds_problems.csv",
+            "linear.csv",
+            "mine.csv",
+            "baseline_total.csv",
+            "curves_times.csv",
+        ),
         *("curves.csv", "curves_groups.csv", "curves_tests.csv", "risk.csv", "risk_metrics.csv", "risk.xgboost.json"),
     }
     odds = pd.read_csv(written["odds.csv"])

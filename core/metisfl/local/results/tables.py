@@ -16,7 +16,15 @@ from typing import Any, TypeAlias
 
 from pydantic import BaseModel
 
-from metisfl.api.analyses import AnalysisResult, RegressionResult, SurvivalResult, TableResult, TreesResult
+from metisfl.api.analyses import (
+    AnalysisResult,
+    Characteristic,
+    ColumnLabel,
+    RegressionResult,
+    SurvivalResult,
+    TableResult,
+    TreesResult,
+)
 from metisfl.host.files import write_text
 
 Rows: TypeAlias = list[dict[str, Any]]
@@ -38,12 +46,14 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
 def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
     match result:
         case RegressionResult():
-            yield "", list(map(_fields, result.terms))
+            yield "", [{**_fields(term), **_label(result, term.column)} for term in result.terms]
         case TableResult():
             yield "", list(_cells(result))
+            yield "total", list(_totals(result))
         case SurvivalResult():
             yield "", [{"group": curve.name, **_fields(point)} for curve in result.curves for point in curve.points]
-            yield "groups", [{"group": curve.name, **_fields(curve, "name", "points")} for curve in result.curves]
+            yield "groups", list(_groups(result))
+            yield "times", [{"group": curve.name, **_fields(at)} for curve in result.curves for at in curve.at_times]
             tests = {"logRank": result.log_rank, "stratifiedLogRank": result.stratified_log_rank}
             yield "tests", [{"test": name, **_fields(test)} for name, test in tests.items() if test]
         case TreesResult():
@@ -56,7 +66,29 @@ def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
 def _cells(result: TableResult) -> Iterable[dict[str, Any]]:
     for line in result.characteristics:
         for group, cell in zip(result.groups, line.cells, strict=True):
-            yield {**_fields(line, "cells"), "group": group.name, "rows": group.rows, **_fields(cell)}
+            of_group = {"group": group.name, "rows": group.rows, **_fields(cell)}
+            yield {**_what(line), **of_group, **_label(result, line.column)}
+
+
+def _totals(result: TableResult) -> Iterable[dict[str, Any]]:
+    for line in result.characteristics:
+        if line.total is not None:
+            total = {"rows": result.rows, **_fields(line.total), "standardisedDifference": line.standardised_difference}
+            yield {**_what(line), **total, **_label(result, line.column)}
+
+
+def _what(line: Characteristic) -> dict[str, Any]:
+    return {"column": line.column, "kind": line.kind, "value": line.value}
+
+
+def _groups(result: SurvivalResult) -> Iterable[dict[str, Any]]:
+    for curve in result.curves:
+        of_time = {"medianStep": result.median_step, **_label(result, result.time)}
+        yield {"group": curve.name, **_fields(curve, "name", "points", "at_times"), **of_time}
+
+
+def _label(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
+    return _fields(result.labels.get(column or "", ColumnLabel()))
 
 
 def _problems(result: AnalysisResult) -> Rows:

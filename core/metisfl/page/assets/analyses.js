@@ -1,11 +1,11 @@
 // The results of spec.analyses: a table or a figure for each.
 
 import { element, find, show } from "./elements.js";
-import { countsText, estimateText, intervalText, pText } from "./estimates.js";
+import { columnTitle, countsText, estimateText, intervalText, knownText, pText } from "./estimates.js";
 import { drawForest, effectsOf } from "./forest.js";
 import { decimals, number, plural, sentence } from "./format.js";
 import { plotFigure } from "./plot.js";
-import { drawSurvival, logRankTexts, MAX_BANDS } from "./survival.js";
+import { drawSurvival, logRankTexts, riskText, survivalCaption } from "./survival.js";
 import { Table } from "./table.js";
 
 const MAX_FEATURES = 20;
@@ -28,6 +28,13 @@ export class AnalysesSection {
 
 const describeResult = (what, counts) => sentence([what, countsText(counts)].filter(Boolean).join(": "));
 
+/** The column, with the value that is modelled if it has two. */
+const eventTitle = (result, column) =>
+  `${columnTitle(result, column)}${result.eventValue === undefined ? "" : ` = ${result.eventValue} against ${result.eventReference}`}`;
+
+/** All that the page says around a figure, for its file. */
+const figureNotes = ({ problems = [] }, description, caption) => [description, caption, ...problems.map(({ reason, message }) => `${reason}: ${message}.`)];
+
 /** `columns`: [title, cell]. All but the first are numbers. */
 function resultTable(label, columns, items) {
   const table = new Table(label);
@@ -37,25 +44,40 @@ function resultTable(label, columns, items) {
 
 const asDetails = (summary, table) => element("details", {}, element("summary", {}, summary), table);
 
-function baselineView({ by, rows, minCount, groups, characteristics }, name) {
-  const description = describeResult(`Baseline characteristics${by === undefined ? "" : ` by ${by}`}`, { row: rows });
+function baselineView(result, name) {
+  const { by, rows, sites, minCount, groups, characteristics } = result;
+  const description = describeResult(`Baseline characteristics${by === undefined ? "" : ` by ${columnTitle(result, by)}`}`, { row: rows, site: sites });
   if (!groups.length) return [description];
+  const hasTotal = characteristics.some(({ total }) => total), columns = hasTotal ? [...groups, { name: "Total", rows }] : groups;
   const lines = characteristics.flatMap((line, index) => {
-    const heading = line.kind !== "Number" && characteristics[index - 1]?.column !== line.column;
-    return heading ? [{ label: `${line.column}, n (%)` }, line] : [line];
+    const title = columnTitle(result, line.column), cells = hasTotal ? [...line.cells, line.total] : line.cells;
+    const own = { texts: cells.map((cell) => baselineCell(line.kind, cell)), difference: differenceText(line) };
+    if (line.kind === "Number") {
+      return [{ ...own, label: `${title}, mean (SD)` }, ...(line.hasMedian ? [{ label: `${title}, median (Q1 to Q3)`, texts: cells.map(quartilesText) }] : [])];
+    }
+    const label = line.kind === "Missing" ? { text: "missing", kind: "level soft" } : { text: line.value, kind: "level" };
+    return [...(characteristics[index - 1]?.column === line.column ? [] : [{ label: `${title}, n (%)`, texts: [] }]), { ...own, label }];
   });
-  const label = ({ label, column, kind, value }) =>
-    label ?? (kind === "Number" ? `${column}, mean (SD)` : { text: kind === "Missing" ? "missing" : value, kind: kind === "Missing" ? "level soft" : "level" });
   const table = resultTable(name, [
-    ["", label],
-    ...groups.map((group, index) => [
-      group.rows === undefined ? group.name : `${group.name} (n\u00a0=\u00a0${group.rows})`,
-      ({ kind, cells }) => cells && baselineCell(kind, cells[index]),
-    ]),
+    ["", ({ label }) => label],
+    ...columns.map((group, index) => [group.rows === undefined ? group.name : `${group.name} (n\u00a0=\u00a0${group.rows})`, ({ texts }) => texts[index]]),
+    ...(hasTotal ? [["SMD", ({ difference }) => difference]] : []),
   ], lines);
-  const hides = characteristics.some(({ kind, cells }) => cells.some((cell) => baselineCell(kind, cell) === "–"));
-  return [description, table, hides ? element("p", { class: "soft" }, `– is unknown, or would reveal a count below ${minCount}.`) : undefined];
+  const shows = (sign) => lines.some(({ texts }) => texts.some((text) => text.includes(sign)));
+  const notes = [
+    shows("–") && `– is unknown, or would reveal a count below ${minCount}.`,
+    shows("≈") && "≈ is rounded, to hide how few values are missing.",
+    characteristics.some(({ hasMedian }) => hasMedian) && "Medians and quartiles are rounded, by about a twentieth of their distance at most.",
+    hasTotal && "SMD: the largest standardised mean difference between two groups.",
+  ].filter(Boolean).join(" ");
+  return [description, table, notes ? element("p", { class: "soft" }, notes) : undefined];
 }
+
+const differenceText = ({ standardisedDifference, cells }) =>
+  (standardisedDifference === undefined ? "–" : `${cells.some(({ rounded }) => rounded) ? "≈" : ""}${standardisedDifference.toFixed(2)}`);
+
+const quartilesText = ({ median, lowerQuartile, upperQuartile, quartileStep }) =>
+  (quartileStep === undefined ? "–" : `${knownText(median)} (${knownText(lowerQuartile)} to ${knownText(upperQuartile)})`);
 
 function baselineCell(kind, { count, percent, mean, deviation, rounded }) {
   // Zeros after a rounded value would look like known digits.
@@ -65,11 +87,14 @@ function baselineCell(kind, { count, percent, mean, deviation, rounded }) {
 }
 
 function regressionView(result, name) {
-  const { method, outcome, rows, events, terms, ratioName } = result;
-  const description = describeResult(`${method}; outcome ${outcome}`, { row: rows, event: events });
+  const { method, outcome, rows, events, sites, terms, ratioName } = result;
+  // A row of a count can have several events.
+  const isCount = result.family === "Poisson" && result.eventValue === undefined;
+  const counts = { row: rows, event: isCount ? result.eventSum : events, site: sites };
+  const description = describeResult(`${method}; outcome ${eventTitle(result, outcome)}`, counts);
   if (!terms.length) return [description];
   const table = resultTable(name, [
-    ["term", (term) => term.name],
+    ["term", (term) => (term.column === undefined ? term.name : `${columnTitle(result, term.column)}${term.value === undefined ? "" : `=${term.value}`}`)],
     ["coefficient", ({ estimate }) => (estimate === undefined ? "not estimable" : number(estimate))],
     ["standard error", ({ standardError }) => standardError && number(standardError)],
     [`${ratioName?.toLowerCase() ?? "coefficient"} (95 % CI)`, (term) => term.estimate === undefined ? ""
@@ -78,31 +103,35 @@ function regressionView(result, name) {
   ], terms);
   if (!effectsOf(result).length) return [description, table];
   const caption = "All terms are in one model. For a number, the estimate is for an increase by 1.";
-  return [description, plotFigure(name, `Forest plot. ${description}`, (width) => drawForest(result, width), caption), asDetails("All coefficients as a table", table)];
+  const figure = plotFigure(name, `Forest plot. ${description}`, (width) => drawForest(result, width), caption, figureNotes(result, description, caption));
+  return [description, figure, asDetails("All coefficients as a table", table)];
 }
 
 function survivalView(result, name) {
-  const { event, by, rows, minCount, timeStep, curves: groups } = result;
-  const description = describeResult(`Kaplan-Meier estimate; event ${event}${by === undefined ? "" : `; by ${by}`}`, { row: rows });
-  const points = groups.flatMap((group) => group.points.map((point) => ({ ...point, group: group.name })));
+  const { event, by, rows, sites, curves } = result, group = by === undefined ? "group" : columnTitle(result, by);
+  const description = describeResult(`Kaplan-Meier estimate; event ${eventTitle(result, event)}${by === undefined ? "" : `; by ${group}`}`, { row: rows, site: sites });
+  const [points, chosen] = ["points", "atTimes"].map((field) => curves.flatMap((curve) => (curve[field] ?? []).map((each) => ({ ...each, group: curve.name }))));
   if (!points.length) return [description, ...logRankTexts(result).map((text) => element("p", {}, text))];
-  const caption = [
-    groups.length <= MAX_BANDS && "Bands are 95 % intervals.",
-    timeStep !== 1 && `Times are counted in cells of ${timeStep}.`,
-    minCount > 1 && `A step combines at least ${minCount} events, so a curve is exact at its steps and too high between them. It ends before fewer events or rows remain.`,
-  ].filter(Boolean).join(" ");
-  const table = resultTable(name, [
-    [by ?? "group", ({ group }) => group],
-    [result.time, ({ time }) => number(time, 6)],
+  const table = (label, items, ...others) => resultTable(`${name}: ${label}`, [
+    [group, (item) => item.group],
+    [columnTitle(result, result.time), ({ time }) => number(time, 6)],
     ["survival (95 % CI)", ({ survival, lower, upper }) => intervalText(survival, lower, upper)],
-    ["events", ({ events }) => events ?? "–"],
-    ["still at risk", ({ atRisk }) => atRisk ?? "–"],
-  ], points);
-  return [description, plotFigure(name, description, (width) => drawSurvival(result, width), caption), asDetails("Steps and numbers at risk as a table", table)];
+    ...others,
+    ["still at risk", riskText],
+  ], items);
+  const caption = survivalCaption(result);
+  return [
+    description,
+    plotFigure(name, description, (width) => drawSurvival(result, width), caption, figureNotes(result, description, caption)),
+    chosen.length ? table("chosen times", chosen) : undefined,
+    asDetails("All steps as a table", table("steps", points, ["events", ({ events }) => events ?? "–"])),
+  ];
 }
 
-function treesView({ outcome, trees, rows, heldOutRows, metrics, importance }) {
-  const description = describeResult(`${plural(trees, "boosted tree")}; outcome ${outcome}`, { "training row": rows, "held-out row": heldOutRows });
+function treesView(result) {
+  const { outcome, trees, rows, heldOutRows, sites, metrics, importance } = result;
+  const counts = { "training row": rows, "held-out row": heldOutRows, site: sites };
+  const description = describeResult(`${plural(trees, "boosted tree")}; outcome ${eventTitle(result, outcome)}`, counts);
   const measured = Object.entries(metrics).map(([metric, value]) => `${metric} ${decimals(value)}`).join(" · ");
   const features = Object.entries(importance).sort((a, b) => b[1] - a[1]).slice(0, MAX_FEATURES);
   if (!features.length) return [description];

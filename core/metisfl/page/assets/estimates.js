@@ -31,3 +31,12 @@ export function countsText(counts) {
   return Object.entries(counts).filter(([, count]) => count !== undefined)
     .map(([noun, count]) => `${count} ${noun}${count === 1 ? "" : "s"}`).join(", ");
 }
+
+/** What a paper calls a column of a result: `Age (years)`. */
+export function columnTitle({ labels }, column) {
+  const { label, unit } = labels?.[column] ?? {};
+  return `${label ?? column}${unit === undefined ? "" : ` (${unit})`}`;
+}
+
+/** A value that was rounded before, with the digits that it has. */
+export const knownText = (value) => (value === undefined ? "–" : String(Number(value.toPrecision(12))));

@@ -1,7 +1,7 @@
 // The forest plot of a regression.
 
 import { svgElement } from "./elements.js";
-import { intervalText, pText } from "./estimates.js";
+import { columnTitle, intervalText, pText } from "./estimates.js";
 import { number } from "./format.js";
 import { bottomAxis, LINE_HEIGHT, plotLine, plotLines, plotSeries, plotText, textWidth, wrapped } from "./plot.js";
 import { ticks } from "./series.js";
@@ -18,13 +18,17 @@ export const effectsOf = ({ terms }) => terms.filter(({ column }) => column !== 
 /** On a narrow screen, an interval is drawn below its text, and otherwise between its label and its numbers. */
 export function drawForest(result, width) {
   const rows = forestRows(result), title = `${result.ratioName ?? "Coefficient"} (95 % CI)`, isWide = width >= MIN_WIDE_FOREST;
+  const countsTitle = rows.some(({ counts }) => counts) ? (hasEvents(result) ? "Events/rows" : "Rows") : "";
+  const countsWidth = isWide && countsTitle ? 12 + Math.max(textWidth(countsTitle, true), ...rows.map(({ counts }) => textWidth(counts ?? ""))) : 0;
+  if (!isWide) for (const row of rows) row.label += row.counts ? ` (${row.counts})` : "";
   const textRight = width - P_WIDTH, textLeft = textRight - Math.max(textWidth(title, true), ...rows.map(({ text }) => textWidth(text)));
   const widest = Math.max(...rows.map(({ label, indent }) => indent + textWidth(label, !indent))) + 1;
-  const labelWidth = Math.max(60, Math.min(widest, isWide ? 0.45 * textLeft : textLeft - 8));
-  const [left, right] = isWide ? [labelWidth + 24, textLeft - 24] : [16, width - 16];
+  const labelWidth = Math.max(60, Math.min(widest, isWide ? 0.45 * (textLeft - countsWidth) : textLeft - 8));
+  const [left, right] = isWide ? [labelWidth + countsWidth + 24, textLeft - 24] : [16, width - 16];
   const { x, marks, neutral } = forestScale(rows, Boolean(result.ratioName), left, right);
   const parts = [
     plotText(title, textRight, 13, { anchor: "end", bold: true }),
+    ...(countsWidth ? [plotText(countsTitle, labelWidth + countsWidth, 13, { anchor: "end", bold: true })] : []),
     plotText("p", width, 13, { anchor: "end", bold: true }),
     plotLine(`M0 21H${width}`),
   ];
@@ -34,6 +38,7 @@ export function drawForest(result, width) {
     const ownLine = !isWide && row.value !== undefined;
     parts.push(svgElement("g", { class: "term" },
       ...plotLines(lines, row.indent, top + 16, { bold: !row.indent }),
+      countsWidth && row.counts ? plotText(row.counts, labelWidth + countsWidth, top + 16, { anchor: "end" }) : undefined,
       plotText(row.text, textRight, top + 16, { anchor: "end" }),
       plotText(pText(row.p), width, top + 16, { anchor: "end" }),
       row.value === undefined ? undefined : forestMark(row, x, ownLine ? below + 5 : top + 11.5, left, right),
@@ -46,17 +51,21 @@ export function drawForest(result, width) {
   return { height: top + 48, parts };
 }
 
+const hasEvents = ({ events, terms }) => events !== undefined || terms.some((term) => (term.events ?? term.referenceEvents) !== undefined);
+
 /** A category has a heading, its reference level, and its other levels. */
 function forestRows(result) {
+  const hasCounts = result.terms.some(({ rows, referenceRows }) => (rows ?? referenceRows) !== undefined);
+  const counts = (rows, events) => (hasCounts ? [...(hasEvents(result) ? [events] : []), rows].map((each) => each ?? "–").join("/") : undefined);
   return effectsOf(result).flatMap((term, index, all) => {
     const [value, lower, upper] = result.ratioName ? [term.ratio, term.ratioLower, term.ratioUpper] : [term.estimate, term.lower, term.upper];
     const own = { value, lower, upper, p: term.p, text: value === undefined ? "not estimable" : intervalText(value, lower, upper) };
-    if (term.value === undefined) return [{ ...own, label: term.column, indent: 0 }];
+    if (term.value === undefined) return [{ ...own, label: columnTitle(result, term.column), indent: 0 }];
     const heading = [
-      { label: term.column, indent: 0, text: "" },
-      { label: term.reference, indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true },
+      { label: columnTitle(result, term.column), indent: 0, text: "" },
+      { label: term.reference, indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true, counts: counts(term.referenceRows, term.referenceEvents) },
     ];
-    return [...(all[index - 1]?.column === term.column ? [] : heading), { ...own, label: term.value, indent: LEVEL_INDENT }];
+    return [...(all[index - 1]?.column === term.column ? [] : heading), { ...own, label: term.value, indent: LEVEL_INDENT, counts: counts(term.rows, term.events) }];
   });
 }
 

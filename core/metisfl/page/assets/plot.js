@@ -18,17 +18,19 @@ class Plot extends Chart {
   }
 }
 
-/** A figure that fits its width, with a button that saves it as `name`.svg. `label` describes it to screen readers. */
-export function plotFigure(name, label, draw, caption) {
+/** A figure that fits its width, with a button that saves it as `name`.svg. `label` describes it to screen readers.
+ * The file is passed on without the page, so it has `notes` below the drawing. */
+export function plotFigure(name, label, draw, caption, notes = [caption]) {
   const plot = new Plot(), button = element("button", { type: "button", class: "small", "aria-label": `Download ${name}.svg` }, "Download SVG");
   plot.update({ draw, label });
-  button.addEventListener("click", () => saveFile(new Blob([plotFile(label, draw)], { type: "image/svg+xml" }), `${name}.svg`));
+  button.addEventListener("click", () => saveFile(new Blob([plotFile(label, draw, notes)], { type: "image/svg+xml" }), `${name}.svg`));
   return element("figure", { class: "card paper" }, plot.drawing, element("figcaption", {}, element("span", {}, caption), button));
 }
 
 /** Black on white, whatever the screen's width and colours. */
-function plotFile(label, draw) {
-  const { height, parts } = draw(SAVED_WIDTH);
+function plotFile(label, draw, notes) {
+  const drawn = draw(SAVED_WIDTH), lines = notes.filter(Boolean).flatMap((note) => wrapped(note, SAVED_WIDTH));
+  const parts = [...drawn.parts, ...plotLines(lines, 0, drawn.height + 22)], height = drawn.height + 10 + lines.length * LINE_HEIGHT;
   const box = { x: -SAVED_MARGIN, y: -SAVED_MARGIN, width: SAVED_WIDTH + 2 * SAVED_MARGIN, height: height + 2 * SAVED_MARGIN };
   const svg = svgElement("svg", { ...PLOT_FONT, color: "#000", width: box.width, height: box.height, viewBox: Object.values(box).join(" ") },
     svgElement("title", {}, printable(label)), svgElement("rect", { ...box, fill: "#fff" }), ...parts);

@@ -1,0 +1,141 @@
+"""What is shown of one group's Kaplan-Meier estimate. Pure.
+
+The estimate is computed on all cells of time, but shown only at some. Most cells have at most one event, and a step at
+each would show each person's time. The points of the curve and the estimates at chosen times are selected together,
+because their differences are counts too.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.analyses.built_in import Counts, Floats
+from metisfl.analyses.distributions import Z95
+from metisfl.api.analyses import Curve, CurvePoint, MedianStatus, SurvivalAt
+from metisfl.disclosure.counts import bounds_of, is_small, spaced
+
+_Mask: TypeAlias = NDArray[np.bool_]
+
+
+def at_risk(counts: Counts) -> Floats:
+    """Shape (…, cells), from (…, 2, cells). Rows that are censored in a cell are at risk in it."""
+    return np.asarray(counts.sum(axis=-2)[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)
+
+
+class Estimate:
+    """Of a group that has at least `min_count` rows.
+
+    `counts`: the censored rows and the events, with shape (2, cells). `edges`: the time at which each cell ends.
+    `stride`: the cells from one round time to the next. `chosen`: the cells of the chosen times, in ascending order.
+    """
+
+    def __init__(self, counts: Counts, edges: Floats, stride: int, chosen: list[int], min_count: int) -> None:
+        self._edges, self._chosen, self._min_count = edges, chosen, min_count
+        self._rows, self._risk, events = int(counts.sum()), at_risk(counts), counts[1]
+        self._lost, self._ended = counts.cumsum(axis=1)
+        self._remaining = self._rows - self._lost - self._ended
+        self._survival = np.cumprod(1 - events / np.maximum(self._risk, 1))
+        self._error = np.sqrt(np.cumsum(events / np.maximum(self._risk * (self._risk - events), 1)))
+        is_inside = (self._survival > 0) & (self._survival < 1)
+        factor = np.exp(Z95 * self._error / -np.log(np.where(is_inside, self._survival, 0.5)))
+        self._lower, self._upper = self._survival**factor, self._survival ** (1 / factor)
+        # Such a time says nothing about one person: it does not depend on any, or many have an event at it.
+        self._is_shared = events >= min_count
+        self._is_round = self._is_shared.copy()
+        self._is_round[::stride] = self._is_round[[*chosen, -1]] = True
+        # Rows less events are the censored rows, in all and between two numbers at risk.
+        self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
+        self._shown = self._shown_cells()
+        by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
+        self._with_risk = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
+
+    def curve(self, name: str, *, is_rounded: bool) -> Curve:
+        """`is_rounded`: some times were not at the end of their cell."""
+        points, before = [], 0
+        for cell in self._shown:
+            # A last point without events says until when the curve stays level.
+            if (events := int(self._ended[cell] - before)) or (cell == self._shown[-1] and self._risk[cell]):
+                points.append(CurvePoint(**self._at(cell), events=events if self._shows_events else None))
+            before = self._ended[cell]
+        return Curve(
+            name=name,
+            rows=self._rows,
+            events=int(self._ended[-1]) if self._shows_events else None,
+            points=points,
+            at_times=[self._at_chosen(cell) for cell in self._chosen],
+            **(self._median(is_rounded) if points and not self._small(self._ended[-1]) else withheld_median()),
+        )
+
+    def _small(self, counts: Any) -> _Mask:
+        return is_small(counts, self._min_count)
+
+    def _few_remain(self) -> _Mask:
+        """If the last rows are few, this includes the cells after them, which would show the longest time."""
+        last = self._remaining[self._is_round & (self._remaining > 0)][-1:]
+        return np.asarray(self._small(self._remaining) | ((self._remaining == 0) & self._small(last).any()))
+
+    def _shown_cells(self) -> list[int]:
+        """No small number of events lies between two of them, and none leaves a small number of events or rows."""
+        if self._small(self._ended[-1]):
+            return []
+        # If few rows have no event, the last level of the curve shows their number, also after they are censored.
+        allowed = self._is_round & ~self._small(self._rows - self._ended) & ~self._few_remain()
+        # After the longest time, the estimate is not known unless it is 0.
+        is_known = allowed & ((self._risk > 0) | (self._survival == 0))
+        chosen = spaced(self._ended, [cell for cell in self._chosen if is_known[cell]], self._min_count)
+        cells = np.flatnonzero(allowed)
+        steps = cells[np.diff(self._ended[cells], prepend=0) > 0]
+        # A step to the level of a chosen time would only add when the last of its events happened.
+        steps = steps[self._is_shared[steps] | ~np.isin(self._ended[steps], self._ended[chosen])]
+        shown = spaced(self._ended, [*chosen, *steps.tolist()], self._min_count)
+        level_end = np.flatnonzero(allowed & (self._risk > 0) & (self._ended == self._ended[-1]))[-1:]
+        return sorted({*shown, *level_end.tolist()})
+
+    def _at(self, cell: int) -> dict[str, Any]:
+        survival = float(self._survival[cell])
+        risk = int(self._remaining[cell]) if cell in self._with_risk else None
+        found = {"time": self._edges[cell], "survival": survival, "at_risk": risk}
+        if survival in (0, 1):
+            return found
+        error = survival * self._error[cell]
+        return found | {"standard_error": error, "lower": self._lower[cell], "upper": self._upper[cell]}
+
+    def _at_chosen(self, cell: int) -> SurvivalAt:
+        found = self._at(cell) if cell in self._shown else {"time": self._edges[cell]}
+        if self._shows_events and cell not in self._with_risk:
+            gone = bounds_of(self._ended, self._shown, cell, self._min_count)
+            gone += bounds_of(self._lost, self._with_risk, cell, self._min_count)
+            found["at_risk_most"], found["at_risk_least"] = (self._rows - gone).tolist()
+        return SurvivalAt(**found)
+
+    def _median(self, is_rounded: bool) -> dict[str, Any]:
+        """The interval is that of Brookmeyer and Crowley: the times at which the curve's interval includes one half."""
+        cells, few_remain = np.flatnonzero(self._is_round), self._few_remain()
+
+        def halved(curve: Floats) -> tuple[int | None, MedianStatus]:
+            # The limits of an interval can rise again, so they may be below one half only between two round times.
+            found = np.flatnonzero(np.minimum.accumulate(curve)[cells] <= 0.5 + 1e-12)
+            if not len(found):
+                return None, "NotReached"
+            return (None, "Withheld") if few_remain[cells[found[0]]] else (int(found[0]), "Reached")
+
+        def time(index: int | None) -> float | None:
+            return None if index is None else float(self._edges[cells[index]])
+
+        (median, status), (lower, _), (upper, upper_status) = map(halved, (self._survival, self._lower, self._upper))
+        if lower and (is_rounded or cells[lower] - cells[lower - 1] > 1):
+            lower -= 1  # It is rounded down, so that rounding only widens the interval.
+        return {
+            "median": time(median),
+            "median_status": status,
+            "median_lower": time(lower),
+            "median_upper": time(upper),
+            "median_upper_status": upper_status,
+        }
+
+
+def withheld_median() -> dict[str, Any]:
+    return {"median_status": "Withheld", "median_upper_status": "Withheld"}

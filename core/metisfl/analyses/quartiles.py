@@ -1,0 +1,83 @@
+"""The median and the quartiles of a number, from histograms that become finer in each step. Pure.
+
+A grid is a centre and a step, which is a power of ten, and each cell has the values that round to one multiple of the
+step. The first grid has the step 0, which stands for a logarithmic one over all magnitudes. Each further grid spans the
+cells of the quartiles, so extreme values have no effect on it.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from metisfl.analyses.built_in import Counts, Floats
+from metisfl.disclosure import values as rules
+
+_REACH = 600
+CELLS = 2 * _REACH + 3
+"""The first and the last are open."""
+
+_MAGNITUDES = np.logspace(-21, 21, _REACH + 1)
+
+
+def histogram(values: Floats, grid: Floats) -> Counts:
+    """Shape (CELLS,)."""
+    return np.bincount(_edges(grid).searchsorted(values, "right"), minlength=CELLS)
+
+
+def finer(counts: Counts, grid: Floats) -> Floats:
+    """A grid with 100 to 1,000 steps between the quartiles, or this one if it is as fine. Sites see the centre, so it
+    has few digits."""
+    cells = counts.cumsum().searchsorted(_ranks(counts))
+    low, high = _edges(grid)[[cells.min() - 1, cells.max()]]
+    # Where the quartiles are equal, the search ends at twelve digits.
+    step = _power_of_ten(max((high - low) / 100, 1e-11 * max(-low, high), 1e-21))
+    return grid if 0 < grid[1] <= step else np.array([round((low + high) / 200 / step) * 100 * step, step])
+
+
+def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> list[float]:
+    """The three quartiles, with NaN for withheld ones, and the largest step to which one is rounded.
+
+    A quartile that falls between two rows is their mean, as in SAS and Stata. That tells of the number of rows, so it
+    is the lower one unless the table `shows_count`. A value that few rows have is rounded to at most a tenth of its
+    distance from the nearest other quartile.
+    """
+    ranks = _ranks(counts)[:, : 2 if shows_count else 1]
+    cells, (centre, fine) = counts.cumsum().searchsorted(ranks), grid.tolist()
+    values = centre + fine * (cells.mean(axis=1) - _REACH - 1)
+    found, steps = [], [fine]
+    for value, own_ranks, own_cells in zip(values.tolist(), ranks, cells, strict=True):
+        if not all(rules.may_show_rank(counts, rank, min_count) for rank in own_ranks):
+            found.append(math.nan)
+            continue
+        digits = 1 - round(math.log10(fine))  # One more, for the mean of two cells.
+        if counts[own_cells].min() < min_count:
+            distance = min((abs(value - other) for other in values if other != value), default=0)
+            steps.append(_power_of_ten(max(distance / 10, fine)))
+            digits = -round(math.log10(steps[-1]))
+        found.append(round(value, digits) + 0.0)
+    return [*found, math.nan if np.isnan(found).all() else max(steps)]
+
+
+def fields(found: Floats) -> dict[str, float | None]:
+    """Those of a `Cell`, from the result of `of`."""
+    names = ("lower_quartile", "median", "upper_quartile", "quartile_step")
+    return {name: None if math.isnan(value) else value for name, value in zip(names, found.tolist(), strict=True)}
+
+
+def _edges(grid: Floats) -> Floats:
+    centre, step = grid
+    if step <= 0:
+        return np.concatenate([-_MAGNITUDES[::-1], _MAGNITUDES])
+    return np.asarray(centre + step * np.arange(-_REACH - 0.5, _REACH + 1), np.float64)
+
+
+def _ranks(counts: Counts) -> Counts:
+    """Shape (3, 2): the two rows, from 1, between which each quartile lies. They differ if a quarter ends there."""
+    quarters = counts.sum() * np.arange(1, 4)
+    return np.column_stack([(quarters + 3) // 4, quarters // 4 + 1])
+
+
+def _power_of_ten(most: float) -> float:
+    return float(f"1e{math.floor(math.log10(most) + 1e-9)}")
