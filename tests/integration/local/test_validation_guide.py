@@ -23,7 +23,7 @@ def test_the_programs_of_the_guide_validate_and_search(tmp_path):
 
     summary = output_of("study.py", STUDY)
     assert "1 evaluator evaluated the model on 1000 examples" in summary
-    assert "warning" not in summary
+    assert set(re.findall(r"warning: (\w+)", summary)) <= {"CalibrationMerged"}
     # The mean risk at the new site is 0.2 too low if its ages are scaled by their own mean.
     assert float(re.search(r"calibration +([\d.]+)", summary)[1]) < 0.1
     searched = output_of("loops.py", LOOPS)

@@ -131,6 +131,18 @@ def short_grace(monkeypatch, without_pauses):
     monkeypatch.setattr(Plan, "of", lambda *arguments: replace(of(*arguments), gather_grace=0.5))
 
 
+async def test_a_column_with_typos_gets_a_narrower_histogram(tmp_path, monkeypatch):
+    def with_typos(number, clean=frame):
+        return clean(number).assign(age=lambda rows: rows.age.mask(rows.index == 0, 1e7))
+
+    monkeypatch.setattr(f"{__name__}.frame", with_typos)
+    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
+        await asyncio.gather(*map(start, range(3)))
+        age = (await get("statistics"))["columns"][0]
+    assert age["quantiles"]["50"] == pytest.approx(pd.concat(map(with_typos, range(3))).age.median(), abs=0.5)
+    assert len(age["histogram"]) > 5
+
+
 @pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])
 async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spec):
     learner = {"entrypoint": "any:Class", "parameters": {"pooled": "auc"}}

@@ -157,6 +157,12 @@ def test_no_trees_are_grown_from_too_little(change, reason):
     assert (reasons(result), result.model) == ({reason: []}, None)
 
 
+@pytest.mark.parametrize("rows", [15, 900])
+def test_the_event_is_named_with_and_without_trees(rows):
+    result = run(patients(rows), type="BoostedTrees", outcome="arm", terms=["age"], trees=1)
+    assert (result.event_value, result.event_reference, result.trees) == ("drug", "placebo", rows > 15)
+
+
 def test_trees_without_splits_and_few_held_out_rows_are_named():
     frame = examples("Binomial").assign(a=1.5, held_out=np.arange(1500) < 5)
     frame.loc[100:119, "y"] = np.nan

@@ -277,13 +277,17 @@ class BoostedTrees(BuiltIn):
             problems,
             family=(Family.BINOMIAL if is_logistic else Family.GAUSSIAN).value,
             trees=len(forest),
-            **self.event_values(self.outcome if question["binary"] else None),
+            is_binary=bool(question["binary"]),
             importance=dict(zip(self.features, (gains / (gains.sum() or 1)).tolist(), strict=True)),
             metrics=metrics,
             model=xgboost_model(forest, thresholds, self.features, is_logistic=is_logistic, base=mean, scale=scale),
         )
 
-    def _result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> TreesResult:
+    def _result(
+        self, totals: Arrays, problems: list[Problem], *, is_binary: bool = False, **fields: Any
+    ) -> TreesResult:
+        if is_binary or self.spec.family is Family.BINOMIAL or not self.declared[self.outcome].is_number:
+            fields |= self.event_values(self.outcome)
         summary, held_out = self.summary(int(totals["training"]), totals, problems), self.shown(totals["held_out"])
         return TreesResult(**summary, **fields, outcome=self.outcome, features=self.features, held_out_rows=held_out)
 
