@@ -109,6 +109,10 @@ class Estimate:
             gone = bounds_of(self._ended, self._shown, cell, self._min_count)
             gone += bounds_of(self._lost, self._with_risk, cell, self._min_count)
             found["at_risk_most"], found["at_risk_least"] = (self._rows - gone).tolist()
+        elif not self._shows_events and cell in self._shown:
+            # Only a few rows were censored, so the survival itself gives the number at risk but for these.
+            most = int(self._rows * self._survival[cell] + 1e-6)
+            found |= {"at_risk_most": most, "at_risk_least": max(most - self._min_count + 1, 0)}
         return SurvivalAt(**found)
 
     def _median(self, is_rounded: bool) -> dict[str, Any]:

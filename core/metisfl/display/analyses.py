@@ -162,7 +162,7 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
         if test is not None:
             yield f"{name}: {_test(test)}"
     titles = [group, time, "survival (95 % CI)", "still at risk"]
-    if chosen := [_survival_at(curve, each) for curve in result.curves for each in curve.at_times]:
+    if chosen := [_survival_at(curve, each) for curve in result.curves for each in _chosen_and_last(curve)]:
         yield from _table(titles, chosen)
         if any(row[2] == _HIDDEN or not row[3].isdigit() for row in chosen):
             yield f"{_HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
@@ -176,6 +176,14 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
     yield from _table(titles, points)
     if len(points) < (count := sum(len(curve.points) for curve in result.curves)):
         yield f"{len(points)} of {count} steps; the report and the CSV files have all"
+
+
+def _chosen_and_last(curve: Curve) -> list[CurvePoint | SurvivalAt]:
+    """The last point is often the end of the follow-up, which is the trial's main result."""
+    chosen: dict[float, CurvePoint | SurvivalAt] = {each.time: each for each in curve.at_times}
+    if chosen and curve.points:
+        chosen.setdefault(curve.points[-1].time, curve.points[-1])
+    return [chosen[time] for time in sorted(chosen)]
 
 
 def _survival_at(curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:

@@ -84,6 +84,7 @@ def test_the_end_of_a_curve_does_not_show_a_few_survivors():
     frame = pd.DataFrame({"time": np.minimum(np.arange(1, 101), 98) * 10.0, "died": 1.0 * (np.arange(100) < 97)})
     curve = run(frame, **CURVES | {"by": None}).curves[0]
     assert (curve.rows, curve.events, curve.points[-1].survival) == (100, None, pytest.approx(0.2))
+    assert [(each.at_risk, each.at_risk_least, each.at_risk_most) for each in curve.at_times][-1] == (None, 10, 20)
 
 
 def test_a_curve_ends_before_the_longest_time_of_a_single_person():

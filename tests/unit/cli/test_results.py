@@ -51,6 +51,7 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
         "c 90 0 withheld",
         "medians are rounded up, and their intervals outwards, by at most 10",
         f"{MARKUP} 250 - 40 to 50",
+        f"{MARKUP} 400 0.25 (0.15 to 0.30) 40",
         "on the held-out rows: auc 0.884",
         "+total: -3",
     ):

@@ -20,7 +20,7 @@ export function drawForest(result, width) {
   const rows = forestRows(result), title = `${result.ratioName ?? "Coefficient"} (95 % CI)`, isWide = width >= MIN_WIDE_FOREST;
   const countsTitle = rows.some(({ counts }) => counts) ? (hasEvents(result) ? "Events/rows" : "Rows") : "";
   const countsWidth = isWide && countsTitle ? 12 + Math.max(textWidth(countsTitle, true), ...rows.map(({ counts }) => textWidth(counts ?? ""))) : 0;
-  if (!isWide) for (const row of rows) row.label += row.counts ? ` (${row.counts})` : "";
+  if (!isWide) for (const row of rows) row.label += row.counts ? ` (${countsTitle.toLowerCase()} ${row.counts})` : "";
   const textRight = width - P_WIDTH, textLeft = textRight - Math.max(textWidth(title, true), ...rows.map(({ text }) => textWidth(text)));
   const widest = Math.max(...rows.map(({ label, indent }) => indent + textWidth(label, !indent))) + 1;
   const labelWidth = Math.max(60, Math.min(widest, isWide ? 0.45 * (textLeft - countsWidth) : textLeft - 8));
