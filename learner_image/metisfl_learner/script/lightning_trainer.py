@@ -6,6 +6,7 @@ import importlib
 from collections.abc import Sized
 from typing import Any
 
+from metisfl_learner.adapters.torch.step_sizes import step_sizes
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Loop, refusals
@@ -42,31 +43,35 @@ class _Rounds:
             _check(trainer)  # The module may have added callbacks.
             loader = trainer.train_dataloader
             examples, held_out = _examples(loader, "training"), _held_out(trainer)
-        size = smallest = None
-        if loader.batch_size:
-            batch = loader.batch_size * trainer.world_size
-            size = batch * trainer.accumulate_grad_batches
-            used = min(examples, trainer.num_training_batches * batch)
-            smallest = used % size
+        size, smallest = step_sizes(loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches)
         schedulers = [each.scheduler for each in trainer.lr_scheduler_configs]
         objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin]
         kept = Kept(objects, self._exchange.read_settings()) if self._keep else None
         self._loop = Loop(self._exchange, (lambda: _evaluate(trainer)) if held_out else None, kept)
         self._epochs = self._loop.run(module, self._send, examples, held_out, size, smallest)
         self._advance(trainer)
+        # Other callbacks may still change the weights at the end of a round. Checkpoints get the global model.
+        checkpoints = trainer.checkpoint_callbacks
+        others = [each for each in trainer.callbacks if each is not self and each not in checkpoints]
+        trainer.callbacks = [*others, self, *checkpoints]
 
-    def on_train_batch_end(self, trainer: Any, *_: Any, **__: Any) -> None:
+    def on_train_batch_end(self, trainer: Any, module: Any, *arguments: Any) -> None:
         if self._ended or self._steps_left is None:
             return
         # Lightning counts the steps of each optimiser, so that one batch of a GAN would count twice.
         self._steps_left -= trainer.global_step > self._global_step
         self._global_step = trainer.global_step
         if not self._steps_left:
+            _run_early(module, "on_train_batch_end", *arguments)
             self._advance(trainer)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
+        if self._ended:
+            _run_early(module, "on_train_epoch_end")
+            self._loop.load_published_again()
         # This hook also runs if max_steps or max_time have cut the epoch short.
-        if not self._ended and self._steps_left is None and trainer.is_last_batch:
+        elif self._steps_left is None and trainer.is_last_batch:
+            _run_early(module, "on_train_epoch_end")
             self._advance(trainer)
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
@@ -84,6 +89,14 @@ class _Rounds:
             trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = None
         else:
             self._steps_left, self._global_step = epoch.steps or None, trainer.global_step
+
+
+def _run_early(module: Any, hook: str, *arguments: Any) -> None:
+    """Run the module's hook now, and skip the call that Lightning makes after all callbacks. What the hook does to the
+    weights, such as clipping them or updating their moving average, belongs to the round that ends."""
+    getattr(module, hook)(*arguments)
+    own = vars(module).get(hook)
+    setattr(module, hook, lambda *_: setattr(module, hook, own) if own else delattr(module, hook))
 
 
 def _evaluate(trainer: Any) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from transformers import TrainerCallback
 
+from metisfl_learner.adapters.torch.step_sizes import step_sizes
 from metisfl_learner.script.exchange import Exchange, Settings
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Loop, refusals
@@ -37,15 +38,15 @@ class Rounds(TrainerCallback):
     def on_train_begin(self, args: Any, state: Any, control: Any, **given: Any) -> None:
         trainer, accumulated = self._trainer, args.gradient_accumulation_steps
         examples, held_out = len(trainer.train_dataset), len(trainer.eval_dataset or ())
-        batch = args.train_batch_size * args.world_size
-        if hasattr(trainer, "get_tp_size"):  # With tensor parallelism, several ranks get the same examples.
-            batch = trainer.get_total_train_batch_size(args) // accumulated
-        used = examples - examples % batch if args.dataloader_drop_last else examples
-        size = batch * accumulated
-        self._epoch_steps = -(-len(given["train_dataloader"]) // accumulated)
+        loader = given["train_dataloader"]
+        size, smallest = step_sizes(loader, examples, len(loader), accumulated)
+        if size and smallest:  # Some trainers of TRL divide a loader's batch into several steps.
+            most = args.train_batch_size * args.world_size * accumulated
+            size, smallest = min(size, most), min(smallest, most)
+        self._epoch_steps = -(-len(loader) // accumulated)
         kept = _KeptTrainer(trainer, self._settings) if self._keeps else None
         self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept)
-        self._epochs = self._loop.run(trainer.model, self._send, examples, held_out, size, used % size)
+        self._epochs = self._loop.run(trainer.model, self._send, examples, held_out, size, smallest)
         self._advance(state, control)
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:

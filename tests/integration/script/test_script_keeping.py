@@ -158,7 +158,7 @@ def test_a_trainer_whose_schedule_is_used_up_begins_anew(tmp_path):
     assert "ScriptRestarted" in learner.context.warnings.messages
 
 
-def with_lightning(results, crash, max_epochs=3, callbacks=()):
+def with_lightning(results, crash, max_epochs=3, callbacks=(), hooks=None, **settings):
     import lightning
 
     class Model(lightning.LightningModule):
@@ -179,7 +179,7 @@ def with_lightning(results, crash, max_epochs=3, callbacks=()):
                 {"scheduler": torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5), "interval": interval}
             ]
 
-    model, interval = Model(), "epoch"
+    model, interval = type("Hooked", (Model,), hooks or {})(), "epoch"
     data = torch.utils.data.DataLoader(torch.randn(5, 4), batch_size=2)
     quiet = {
         "logger": False,
@@ -187,7 +187,7 @@ def with_lightning(results, crash, max_epochs=3, callbacks=()):
         "enable_progress_bar": False,
         "enable_model_summary": False,
     }
-    trainer = lightning.Trainer(max_epochs=max_epochs, accelerator="cpu", callbacks=list(callbacks), **quiet)
+    trainer = lightning.Trainer(max_epochs=max_epochs, accelerator="cpu", callbacks=list(callbacks), **quiet | settings)
     script.federate(trainer)
     trainer.fit(model, data, data)
     results.append((model.state_dict(), float((model.layers(data.dataset) - 1).square().mean().detach())))
@@ -203,6 +203,40 @@ def test_lightning(tmp_path, crash_at, steps):
     metrics = federate(tmp_path, lambda: with_lightning(results, crash, 100), steps=steps)
     assert metrics[-1] == {"val_loss": pytest.approx(results[0][1])}
     torch.testing.assert_close(*results[1:], atol=0, rtol=0)
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+@pytest.mark.parametrize(("hook", "steps"), [("on_train_epoch_end", None), ("on_train_batch_end", 3)])
+def test_what_lightning_hooks_do_to_the_weights_is_sent_and_the_checkpoint_is_published(tmp_path, hook, steps):
+    lightning = pytest.importorskip("lightning")
+
+    def shrink(module, *_):
+        module.layers[0].weight.data *= 0.9
+
+    def main(epochs, **settings):
+        callback = type("Shrink", (lightning.Callback,), {hook: lambda _, __, module, *___: shrink(module)})
+        with_lightning(results, Crash(), epochs, [callback()], {hook: shrink}, **settings)
+
+    results = []
+    main(3)
+    federate(tmp_path, lambda: main(100, enable_checkpointing=True, default_root_dir=tmp_path), steps=steps)
+    torch.testing.assert_close(*results, atol=0, rtol=0)
+    (checkpoint,) = tmp_path.glob("checkpoints/*")
+    torch.testing.assert_close(torch.load(checkpoint)["state_dict"], results[0][0], atol=0, rtol=0)
+
+
+def test_the_batch_size_of_a_trainer_is_that_of_its_loader(tmp_path):
+    transformers = pytest.importorskip("transformers")
+
+    def main():
+        arguments = transformers.TrainingArguments(str(tmp_path), use_cpu=True, per_device_train_batch_size=8)
+        trainer = transformers.Trainer(network(), arguments, train_dataset=torch.zeros(16, 4))
+        trainer.get_train_dataloader = lambda: torch.utils.data.DataLoader(trainer.train_dataset, batch_size=2)
+        script.federate(trainer)
+        trainer.train()
+
+    with scripts() as start:
+        assert start(context(tmp_path), main).smallest_batch == 2
 
 
 @pytest.mark.filterwarnings("ignore:::lightning")
