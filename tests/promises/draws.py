@@ -346,6 +346,7 @@ class _Draw:
                 "rounds": self.mostly(self.one(2, 3), 0, 1, UINT32, odds=0.2),
                 "divergences": self.mostly([], [-1e9] * 159, [NAN] * 159, [0]),
                 "reportedEpsilon": (0, 0, 1e9, -1)[number % 4],
+                "hasUnreported": number % 3 == 2,
             },
             "updates": [{"taskId": "other", "weight": self.mostly(1, 0, NAN)}],
         }

@@ -10,7 +10,15 @@ from metisfl.api.documents import LearnerState
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.capabilities import ATTACHMENTS, COLUMN_SUMS, PARTIAL_MODELS, STABLE_SPLIT, Need, refusal
+from metisfl.wire.capabilities import (
+    ATTACHMENTS,
+    COLUMN_SUMS,
+    PARTIAL_MODELS,
+    ROWS_OF_PERSONS,
+    STABLE_SPLIT,
+    Need,
+    refusal,
+)
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
 from metisfl.wire.rpc import AGGREGATOR
@@ -136,6 +144,7 @@ class Connections:
         learner.partial_models = PARTIAL_MODELS.number in request.capabilities
         learner.attachments = ATTACHMENTS.number in request.capabilities
         learner.column_sums = COLUMN_SUMS.number in request.capabilities
+        learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
         learner.stable_split = STABLE_SPLIT.number in request.capabilities
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner

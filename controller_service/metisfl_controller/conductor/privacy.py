@@ -153,13 +153,14 @@ class PrivacyAccount:
         """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
         if not self.noise.facts.at_learners:
             return
-        self._spenders.has_begun = True
+        self._spenders.trains(learner)
         if not all(map(is_connected, self._spenders.earlier_names(learner))):
             self.cannot_know(
                 "a learner that joined late may replace one that is gone, and has not reported its last training"
             )
         task.privacy.rounds = rounds
         task.privacy.reported_epsilon = self._spenders[learner].epsilon
+        task.privacy.has_unreported = self._spenders.has_unreported(learner)
         if (known := self._known_of(learner)).any():
             task.privacy.divergences.extend(known)
 

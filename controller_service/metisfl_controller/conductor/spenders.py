@@ -6,6 +6,7 @@ site from a new one, so every learner that could be such a site begins with the 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -26,6 +27,9 @@ class Spenders:
         self._unsaved: dict[str, Spender] = {}
         self._earlier_names: dict[str, set[str]] = {}
         """For each learner that this process saw join late: the names that it may have had."""
+        self._unreported: Counter[str] = Counter()
+        """How many more trainings each learner was sent than it has reported since it joined."""
+        self._interrupted: set[str] = set()
         self.has_begun = False
         """Whether a learner may have spent anything on a task."""
 
@@ -36,6 +40,8 @@ class Spenders:
         self._known = dict.fromkeys(committed.contributions, Spender())
         self._known |= await committed.in_store(committed.store.spenders.read)
         self._groups = set(map(_group_of, self._known))
+        # Nothing is stored of the tasks that the earlier controller has sent.
+        self._interrupted = {name for name, each in self._known.items() if each.epsilon or each.is_late}
         self.has_begun = bool(self._known) and committed.latest is not None
 
     def __getitem__(self, learner: str) -> Spender:
@@ -43,6 +49,8 @@ class Spenders:
 
     def joined(self, learner: str, spec: FederationSpec) -> bool:
         """Whether it is new and late."""
+        if self._unreported.pop(learner, 0) > 0:
+            self._interrupted.add(learner)
         if learner in self._known:
             return False
         # The learners of these groups keep their names, so their rows cannot return under another one.
@@ -54,7 +62,17 @@ class Spenders:
             self._set(learner, Spender(is_late=is_late))
         return is_late
 
+    def trains(self, learner: str) -> None:
+        self.has_begun = True
+        self._unreported[learner] += 1
+
+    def has_unreported(self, learner: str) -> bool:
+        """Whether it may have trained before it joined again, so that only its own record has the cost."""
+        return learner in self._interrupted
+
     def reported(self, learner: str, epsilon: float) -> None:
+        self._unreported[learner] = max(self._unreported[learner] - 1, 0)
+        self._interrupted.discard(learner)
         for names in self._earlier_names.values():
             names.discard(learner)  # It still has its state directory.
         if epsilon > self[learner].epsilon:

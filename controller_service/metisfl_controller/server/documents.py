@@ -75,9 +75,10 @@ def federation_document(
     latest = published_version or latest
     state, reason, message = _state(conductor)
     compiling = conductor.compiling
-    matrices, partial_matrices = _without_small_cells(
-        _confusion_matrices(committed), spec.table.min_count if spec.table else 1
-    )
+    # That of the statistics is larger if persons have several rows.
+    statistics = conductor.statistics and conductor.statistics.document
+    min_count = max(each.min_count if each else 1 for each in (spec.table, statistics))
+    matrices, partial_matrices = _without_small_cells(_confusion_matrices(committed), min_count)
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,

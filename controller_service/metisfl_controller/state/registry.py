@@ -86,7 +86,9 @@ class Learner:
     stable_split: bool = False
     """Whether its release can hold out the rows of a table by their content."""
     column_sums: bool = False
-    """Whether its release answers all questions for the statistics of a table."""
+    """Whether its release answers the questions of release 0.3.0 for the statistics of a table."""
+    rows_of_persons: bool = False
+    """Whether its release answers the question of that name."""
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False

@@ -53,7 +53,9 @@ class StatisticsDocument(_Document):
 
     learners: int = Field(description="Including those behind aggregators")
     rows: int
-    min_count: int
+    min_count: int = Field(
+        description="The smallest count that is shown. It is above table.minCount if persons have several rows"
+    )
     columns: list[ColumnStatistics]
     count_error: float | None = Field(
         default=None,

@@ -83,10 +83,11 @@ class WarningReason(StrEnum):
     """Learners with fewer than table.minCount values in a column are not in its statistics. With secure aggregation,
     a column that fewer than minContributors learners have has none."""
     VALUES_MERGED = "ValuesMerged"
-    """With secure aggregation, the statistics merge values of a category that fewer than minContributors sites have."""
+    """With secure aggregation, the statistics merge values, or round a number, that fewer than minContributors sites
+    have."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
-    """A learner of an earlier release could not tell which values of categories it has, so the statistics may show
-    counts of fewer than minContributors sites."""
+    """A learner of an earlier release could not tell which values it has, so the statistics may show sums of fewer
+    than minContributors sites."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """The results of spec.analyses do not include the rows of some learners."""
     ROWS_REPEATED = "RowsRepeated"
@@ -154,7 +155,8 @@ class WarningReason(StrEnum):
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
-    """A site's persons have several rows, so a number in the statistics can rest on fewer than minCount persons."""
+    """A site's persons were not counted, so a number in the statistics or a confusion matrix can rest on fewer than
+    minCount persons."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner's state directory was lost or restored from a backup, and the controller's record cannot replace all of
     it. The reported ε is then a lower bound."""

@@ -67,5 +67,34 @@ def hidden_cells(counts: NDArray[np.int64], min_count: int) -> NDArray[np.bool_]
                     # An empty cell is the last choice, because readers may guess that it is empty.
                     others = sorted(np.flatnonzero(~is_hidden), key=np.where(line > 0, line, np.inf).__getitem__)
                     is_hidden[others[:1]] = True
-        if hidden.sum() == before:
+        if hidden.sum() == before and not _close_a_cycle(counts, hidden):
             return hidden
+
+
+def _close_a_cycle(counts: NDArray[np.int64], hidden: NDArray[np.bool_]) -> bool:
+    """Hides one more cell if a hidden one follows from the totals of several rows and columns, and says if it did.
+
+    Hidden cells link their rows and columns. A cell follows if it is the only link between two parts: it is then the
+    difference between the row totals and the column totals of either part.
+    """
+    # A cell is no such link if another row has it and one more hidden cell in common with its row.
+    shared = (hidden @ hidden.T.astype(np.float32) > 1) & ~np.eye(len(hidden), dtype=np.bool_)
+    for row, column in np.argwhere(hidden & ~(shared @ hidden)):
+        others = hidden.copy()
+        others[row, column] = False
+        rows, columns = _linked(others, row)
+        if not columns[column] and len(links := np.argwhere((rows[:, None] != columns) & ~hidden)):
+            cost = np.where(counts > 0, counts, np.inf)[tuple(links.T)]
+            hidden[tuple(links[cost.argmin()])] = True
+            return True
+    return False
+
+
+def _linked(hidden: NDArray[np.bool_], row: int) -> tuple[NDArray[np.bool_], NDArray[np.bool_]]:
+    """The rows and the columns that hidden cells link to this row."""
+    rows = np.arange(len(hidden)) == row
+    while True:
+        columns = np.asarray(hidden[rows].any(axis=0))
+        if not (more := hidden[:, columns].any(axis=1) & ~rows).any():
+            return rows, columns
+        rows = rows | more

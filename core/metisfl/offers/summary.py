@@ -81,6 +81,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     if terms.has_statistics and terms.table is not None:
         how = "masked" if terms.scheme.facts.masked else "not masked"
         what = "counts, means, spreads and histograms of the columns"
+        what += ", and of the rows per person" if terms.table.person else ""
         exact = f"{what}, {how}; table.minCount is {terms.table.min_count}"
         private = f"counts, means and spreads of the columns, with noise from this site, {how}"
         yield _row("statistics", private if terms.table.is_private else exact)

@@ -13,8 +13,8 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import BaseModel, Field, FiniteFloat, TypeAdapter
 
-from metisfl.disclosure import sites
-from metisfl.spec.table import TableSpec
+from metisfl.disclosure import persons, sites
+from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, PrivateSize
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
@@ -111,30 +111,48 @@ class Presence(_Question):
 
 
 class ValuePresence(_Question):
-    """With masks: which values of each category a site has (`metisfl.disclosure.sites`)."""
+    """With masks: which values of each category a site has, and which numbers vary there
+    (`metisfl.disclosure.sites`)."""
 
     kind: Literal["ValuePresence"] = "ValuePresence"
 
     def shape(self, table: TableSpec) -> Shape:
         # The first value is always zero. It shows if a mask is left over.
-        return Shape(1, 2 * sum(len(column.values or ()) for column in table.columns))
+        return Shape(1, 2 * sum(map(_width, table.columns)))
 
     def answer(self, counted: Counted) -> Summands:
         return self.of(Moments().totals(counted.table, Moments().answer(counted)))
 
     def of(self, own: Totals) -> Summands:
         """The answer of a site with these totals."""
-        counts = [count * self.asks(name) for name, column in own.columns.items() for count in column.categories]
+        parts = {name: each.categories or [bool(each.deviation)] for name, each in own.columns.items()}
+        counts = [count * self.asks(name) for name, part in parts.items() for count in part]
         return Summands((0,), sites.presence(counts).ravel())
 
     def consenting(self, answer: Summands) -> Summands:
         return Summands(answer.wide, sites.consenting(answer.counts.reshape(2, -1)).ravel())
 
     def of_few_sites(self, table: TableSpec, total: Summands, minimum: int) -> dict[str, list[bool]]:
-        """For each category that has such values, which of its values must not be shown alone."""
+        """For each category that has such values, which of its values must not be shown alone. [True] for a number
+        that varies at too few sites."""
         few = iter(sites.are_few(total.counts.reshape(2, -1), minimum).tolist())
-        found = {column.name: list(islice(few, len(column.values or ()))) for column in table.columns}
+        found = {column.name: list(islice(few, _width(column))) for column in table.columns}
         return {name: each for name, each in found.items() if any(each)}
+
+
+class RowsOfPersons(_Question):
+    """With `table.person`: how many rows the persons have (`metisfl.disclosure.persons`). Held-out persons count, too,
+    so that the result also applies to confusion matrices."""
+
+    kind: Literal["RowsOfPersons"] = "RowsOfPersons"
+
+    def shape(self, table: TableSpec) -> Shape:
+        # The first value is that of `Moments`. It shows whether the same rows are behind both sums.
+        return Shape(1, len(persons.BOUNDS))
+
+    def answer(self, counted: Counted) -> Summands:
+        names = counted.persons if counted.persons is not None and counted.size else np.zeros(0)
+        return Summands((counted.size,), persons.histogram(names))
 
 
 class Moments(_Question):
@@ -286,7 +304,15 @@ class Ranges(_Question):
 
 
 Question: TypeAlias = Annotated[
-    Presence | ValuePresence | Moments | Histograms | Ranges | PrivateSize | PrivateMeans | PrivateDeviations,
+    Presence
+    | ValuePresence
+    | RowsOfPersons
+    | Moments
+    | Histograms
+    | Ranges
+    | PrivateSize
+    | PrivateMeans
+    | PrivateDeviations,
     Field(discriminator="kind"),
 ]
 
@@ -296,6 +322,10 @@ _QUESTION: TypeAdapter[Question] = TypeAdapter(Question)
 def read_question(text: str | bytes) -> Question:
     """From JSON. Raises ValueError."""
     return _QUESTION.validate_json(text)
+
+
+def _width(column: ColumnSpec) -> int:
+    return 1 if column.values is None else len(column.values)
 
 
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:

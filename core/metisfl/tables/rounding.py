@@ -57,6 +57,14 @@ def hiding_rare_value(totals: ColumnTotals) -> tuple[float, float]:
     return _rounded(totals.mean, step), _rounded(totals.deviation, step)
 
 
+def hiding_sites(totals: ColumnTotals) -> tuple[float, float]:
+    """Mean and deviation of a column that varies at too few sites, whose sums they would give. Only the magnitude
+    remains, which is enough to scale the column."""
+    assert totals.mean is not None
+    assert totals.deviation
+    return _rounded(totals.mean, _usual(2 * totals.deviation)), _magnitude(totals.deviation)
+
+
 def _usual(step: float) -> Decimal:
     """The next step of 1, 2 or 5 times a power of ten."""
     power = Decimal(10) ** math.floor(math.log10(step))

@@ -17,7 +17,7 @@ from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.quantiles import PERCENTS, Place, Shared, places_of
 from metisfl.tables.questions import ColumnTotals, Histograms, Moments, Totals
-from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value
+from metisfl.tables.rounding import hiding_exceptions, hiding_missing, hiding_rare_value, hiding_sites
 from metisfl.wire.sums import Summands
 
 _MAX_BINS = 20
@@ -47,12 +47,16 @@ def statistics_of(
     narrower: Mapping[str, Cells] | None = None,
 ) -> StatisticsDocument:
     """`cells`: the totals of `histograms`. `shared`, `narrower`: of a `QuantileSearch`. `of_few_sites`: see
-    `ValuePresence`."""
+    `ValuePresence`. The `min_count` of `table` is in rows: see `RowsOfPersons`."""
     columns = []
     for column in table.columns:
         name, own = column.name, totals.columns[column.name]
-        fields = _counts(column, own, table.min_count, (of_few_sites or {}).get(name))
-        if name in cells and cells[name].any():
+        few = (of_few_sites or {}).get(name)
+        fields = _counts(column, own, table.min_count, few)
+        if few and own.deviation:
+            mean, deviation = hiding_sites(own)
+            fields |= {"mean": _bounded(mean, column), "deviation": deviation, "rounded": True}
+        elif name in cells and cells[name].any():
             wide = Cells(histograms.grids[name].edges, cells[name])
             narrow = (narrower or {}).get(name, wide)
             if narrow.counts.sum() != wide.counts.sum():  # A learner was lost in between.

@@ -105,6 +105,12 @@ COLUMN_SUMS = Capability(
     since="0.3.0",
     meaning="count the contributors of each column, and search for exact quantiles",
 )
+ROWS_OF_PERSONS = Capability(
+    pb.CAPABILITY_ROWS_OF_PERSONS,
+    name="RowsOfPersons",
+    since="0.4.0",
+    meaning="tell the statistics how many rows its persons have",
+)
 ANALYSES = Capability(
     pb.CAPABILITY_ANALYSES,
     name="Analyses",
@@ -178,6 +184,7 @@ KNOWN = (
     TABLES,
     STABLE_SPLIT,
     COLUMN_SUMS,
+    ROWS_OF_PERSONS,
     ANALYSES,
     ANALYSED_ROWS,
     PRIVATE_TRAINING,

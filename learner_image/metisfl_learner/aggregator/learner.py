@@ -153,10 +153,12 @@ class Aggregator(Learner):
         """Learners without a record begin with the parent's. That does not help those with an old copy of theirs, and
         does not cover held-out rows."""
         plan, is_checked, self._is_record_checked = task.privacy_plan, self._is_record_checked, True
-        if is_checked or plan is None or not plan.reported_epsilon:
+        if is_checked or plan is None or not (plan.reported_epsilon or plan.has_unreported):
             return
         privacy = self._group.call(self._controller.federation).privacy
-        if (
+        if privacy and plan.has_unreported and not privacy.epsilon:
+            self.context.warn("BudgetRecordLost", "the group has no record of a training that it may have begun")
+        elif (
             privacy
             and is_behind(privacy.epsilon, plan.reported_epsilon)
             and (privacy.epsilon or "metrics" in privacy.covers)

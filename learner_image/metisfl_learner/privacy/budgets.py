@@ -176,20 +176,31 @@ class Budgets:
         with fatal_if_unusable(), self._file.locked() as accounts:
             yield accounts
 
-    def charge(self, terms: Terms, steps: Steps, known: Sequence[float], warn: Warn, reported: float = 0.0) -> Charge:
-        """Blocks until the charge is on disk. `known`, `reported`: what the controller says was spent, see
-        `pb.PrivacyPlan`.
+    def charge(
+        self,
+        terms: Terms,
+        steps: Steps,
+        known: Sequence[float],
+        warn: Warn,
+        reported: float = 0.0,
+        *,
+        has_unreported: bool = False,
+    ) -> Charge:
+        """Blocks until the charge is on disk. `known`, `reported`, `has_unreported`: what the controller says was
+        spent, see `pb.PrivacyPlan`.
 
         Raises OutOfBudgetError if the federation's budget does not allow the steps, and FatalError if the site's does
         not or if a file cannot be used.
         """
         assert terms.differential_privacy is not None
         with self.locked() as accounts:
-            is_lost = is_behind(_recorded_epsilon(terms, steps, accounts), reported)
+            is_lost = is_behind(recorded := _recorded_epsilon(terms, steps, accounts), reported)
             budget = _federation_budget(terms, steps, accounts, known, is_lost=is_lost)
             if is_lost and terms.private_metrics:
                 # The controller only knows what the training rows have cost.
                 warn("BudgetRecordLost", "this learner has lost the record of what its held-out rows have cost")
+            elif has_unreported and (is_lost or not recorded):
+                warn("BudgetRecordLost", "this learner has no record of a training that it may have begun")
             try:
                 noise = planned = steps.noise(budget, terms.differential_privacy)
                 after = steps.charged(budget, planned, terms.differential_privacy)

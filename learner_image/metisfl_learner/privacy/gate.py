@@ -7,7 +7,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import numpy as np
+from numpy.typing import NDArray
+
 from metisfl.code_digest import Code
+from metisfl.disclosure.persons import least_rows
 from metisfl.logs import ContextLogger
 from metisfl.metrics import calibration
 from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
@@ -243,7 +247,14 @@ class Gate:
         assert self._terms is not None
         assert self._budgets is not None
         plan = task.privacy
-        charge = self._budgets.charge(self._terms, steps, plan.divergences, context.warn, plan.reported_epsilon)
+        charge = self._budgets.charge(
+            self._terms,
+            steps,
+            plan.divergences,
+            context.warn,
+            plan.reported_epsilon,
+            has_unreported=plan.has_unreported,
+        )
         rate, count, noise, epsilon = steps.rate, steps.count, charge.noise_multiplier, charge.spent.epsilon
         context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", count, noise, epsilon)
         self.ledger.write(
@@ -347,8 +358,10 @@ class Gate:
             report.metrics_for_means.extend(report.metrics)
             del report.metrics[:], report.undefined_metrics[:]
 
-    def release_evaluation(self, evaluation: pb.Evaluation, warn: Warn, *, protected: bool) -> None:
-        """`protected`: whether updates have masks, encryption or noise."""
+    def release_evaluation(
+        self, evaluation: pb.Evaluation, warn: Warn, *, protected: bool, persons: NDArray[np.int64] | None = None
+    ) -> None:
+        """`protected`: whether updates have masks, encryption or noise. `persons`: `TableAccess.held_out_persons`."""
         if self.private_metrics:
             noisy = [each for each in evaluation.sums if each.name == NOISY_COUNTS]
             kept = {name: getattr(evaluation, name) for name in ("task_id", "model_version", "examples")}
@@ -361,17 +374,18 @@ class Gate:
             del evaluation.undefined_metrics[:], evaluation.local_baseline[:]
         if not self._share_sums:
             del evaluation.sums[:]
-        self._hide_small_counts(evaluation, warn)
+        self._hide_small_counts(evaluation, warn, persons)
         if protected and any(each.name == AUC for each in evaluation.sums):
             message = "the histograms behind auc have neither masks nor noise, and nearly list a small site's labels"
             warn("ScoresNotMasked", f"{message}; `metisfl join --no-sums` withholds them")
 
-    def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn) -> None:
+    def _hide_small_counts(self, evaluation: pb.Evaluation, warn: Warn, persons: NDArray[np.int64] | None) -> None:
         """In the sums of those pooled metrics that respect `table.minCount`."""
         for index, each in reversed(list(enumerate(evaluation.sums))):
             if (hide := POOLED_METRICS[each.name].without_small_counts) is None:
                 continue
-            if (sums := hide(exact := sums_of(each.name, each.values), self._min_count)) is not None:
+            min_count = self._min_count if persons is None else least_rows(persons, self._min_count)
+            if (sums := hide(exact := sums_of(each.name, each.values), min_count)) is not None:
                 each.values[:] = sums.ravel()
                 if each.name == CALIBRATION and calibration.hides_error(exact, sums):
                     message = "bins of calibration with a count below table.minCount are merged, so errors cancel"

@@ -8,6 +8,7 @@ from functools import partial
 from os import PathLike, fspath
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
+from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
@@ -18,6 +19,9 @@ from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share, Splitting
 
 if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import NDArray
+
     from metisfl.api.statistics import StatisticsDocument
     from metisfl.spec.table import TableSpec
     from metisfl_learner.tables.reading import Rows
@@ -67,6 +71,12 @@ class TableAccess:
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
     is_used: bool = False
+    held_out_persons: NDArray[np.int64] | None = None
+    """With `table.person`: a `persons.histogram` of the held-out rows of all tables so far."""
+
+    persons_not_counted: bool = False
+    """Whether fewer than `minCount` of these persons can fill a cell that the controller shows."""
+
     _counted: str | None = None
     """The name of the table that is in the statistics."""
 
@@ -114,15 +124,17 @@ class TableAccess:
             if not site.rows and not self.evaluator:
                 raise ValueError("the first table that a learner reads must have training rows, for the statistics")
             self.kept.update({key: rows} if key else {})
-            site.warn_of_repeated_persons(warn)
             raise StatisticsNeeded(site)
         report_missing(site.split, spec, log.info, warn)
         if share.divides:
             self._check(site.split, log, warn)
+        statistics = None if self.preparation else self._statistics(spec, site, warn)
         if self.preparation:
             table = Table(site.split, Preparation.for_model(spec, self.preparation))
         else:
-            table = Table(site.split, Preparation.of(spec, self._statistics(spec, site, warn)))
+            table = Table(site.split, Preparation.of(spec, statistics))
+        if spec.person is not None:
+            self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
 
@@ -157,6 +169,13 @@ class TableAccess:
             self.analyses, spec, split, WholeFile(whole, contents), masked=self.masked, digest_file=remembered
         )
         raise StatisticsNeeded(analysed, analysed.used_rows)
+
+    def _count_held_out(self, split: Split, min_count: int, hidden_below: int) -> None:
+        """`hidden_below`: the `min_count` of the statistics, which do not include evaluators and late learners."""
+        counts = persons.histogram(split.names[split.test])
+        self.held_out_persons = counts if self.held_out_persons is None else counts + self.held_out_persons
+        needed = persons.least_rows(self.held_out_persons, min_count)
+        self.persons_not_counted = not self.alone and needed > max(min_count, hidden_below)
 
     def _check(self, split: Split, log: ContextLogger, warn: Warn) -> None:
         from metisfl_learner.tables.moved_rows import watch_split

@@ -15,7 +15,6 @@ from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import read_question
 from metisfl.wire.sums import Summands
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.split import Split
 
 _FAR = 2.0
@@ -58,17 +57,6 @@ class SiteRows:
         persons = None if self.table.person is None else self.split.names
         return Counted(self.table, self.split.rows.columns, self.split.counted, persons)
 
-    def warn_of_repeated_persons(self, warn: Warn) -> None:
-        """Exact statistics hide small counts of rows, which does not protect a person who has many."""
-        if self.table.person is None or self.table.is_private or self.table.min_count == 1:
-            return
-        if len(np.unique(self.split.names[self.split.counted])) < len(self.split.counted):
-            warn(
-                "PersonsNotCounted",
-                "persons have several rows, and the statistics apply table.minCount to rows, so a count, a bin or a "
-                "mean can be that of fewer persons; review them before you pass them on, or make them Private",
-            )
-
     def federation_ended(self, reason: str, statistics: str) -> None:
         if statistics:
             self.compare(StatisticsDocument.model_validate_json(statistics))
@@ -84,13 +72,13 @@ class SiteRows:
             if len(values) < 2:
                 continue
             own_mean, own_deviation = float(values.mean()), float(values.std())
-            counted = len(values) if self.rows and len(values) >= statistics.min_count else 0
+            counted = len(values) if self.rows and len(values) >= self.table.min_count else 0
             counted *= statistics.count_error is None  # Without this site's values, little but noise might remain.
             mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
             is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
             # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
             is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
-            is_constant = len(values) >= statistics.min_count and values[0] == values[-1] and not np.ptp(values)
+            is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
             if deviation and (is_far or is_narrow or is_constant):
                 self.log.warning(
                     "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from metisfl.logs import ContextLogger
+from metisfl.metrics.pooled import CONFUSION_MATRIX
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer, aligned_zeros
@@ -87,7 +88,14 @@ class TaskSteps:
         self.log.info("version %d: %s", self.task.model_version, _metrics(evaluation))
         self._warn_of_undefined("evaluate()", evaluation.undefined_metrics)
         protected = not transport.scheme.facts.readable_updates or context.private_training
-        self.gate.release_evaluation(evaluation, context.warn, protected=protected)
+        tables = context.tables
+        self.gate.release_evaluation(evaluation, context.warn, protected=protected, persons=tables.held_out_persons)
+        if tables.persons_not_counted and any(each.name == CONFUSION_MATRIX for each in evaluation.sums):
+            context.warn(
+                "PersonsNotCounted",
+                "held-out persons have several rows, and are not in the federation's exact statistics, so a cell of "
+                "the confusion matrix can be that of fewer than table.minCount persons; review it before publishing",
+            )
         return evaluation
 
     def charge(self) -> PaidTraining | None:

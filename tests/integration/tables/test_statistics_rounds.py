@@ -163,15 +163,65 @@ async def test_training_and_prediction_use_the_scaling_of_all_rows(tmp_path, spe
         assert history.execute("SELECT * FROM sums").fetchall() == []
 
 
-@pytest.mark.parametrize(("visits", "min_count", "warns"), [(1, 11, False), (15, 11, True), (15, 1, False)])
-async def test_statistics_say_if_min_count_does_not_protect_persons(tmp_path, visits, min_count, warns):
-    class Visits(site(0)):
-        def __init__(self, context):
-            context.table(frame(0).assign(id=np.arange(400) // visits), held_out=0)
+def visiting(number, visits, held_out=0.0):
+    """The first person alone is ill, and has the dose 777."""
+    person = np.arange(600) // visits
+    rows = frame(number, 600).assign(id=person, ill=1 * (person == 0) * (number == 0))
+    rows["dose"] = np.where(rows["ill"], 777, np.random.default_rng(number).random(600))
 
-    async with federation_of(tmp_path, 1, {**ONLY, "person": "id", "minCount": min_count}) as (start, get):
-        await start(0, Visits)
-        assert ("PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]) == warns
+    class Visits(site(number)):
+        def __init__(self, context):
+            Learner.__init__(self, context)
+            self.x, self.y = context.table(rows, held_out=held_out).train
+            self.train_examples = self.test_examples = len(self.y)
+
+        def evaluate(self, weights):
+            return Evaluation(600, {"loss": 1.0}, sums={"confusion_matrix": np.array([[285, 15], [150, 150.0]])})
+
+    return Visits
+
+
+@pytest.mark.parametrize(
+    ("visits", "min_count", "spec", "shown"), [(1, 11, {}, 11), (15, 11, {}, 256), (15, 11, MASKS, 256), (15, 1, {}, 1)]
+)
+async def test_statistics_count_persons(tmp_path, visits, min_count, spec, shown):
+    async with federation_of(tmp_path, 3, {**ONLY, "person": "id", "minCount": min_count}, **spec) as (start, get):
+        await asyncio.gather(*(start(number, visiting(number, visits)) for number in range(3)))
+        document, warnings = await get("statistics"), (await get("federation"))["warnings"]
+    _, dose, ill = document["columns"]
+    assert document["minCount"] == shown
+    assert [each["count"] for each in ill["categories"]] == ([1785, 15] if min_count == 1 else [1800])
+    assert (dose["mean"] < 0.6) == (min_count > 1)
+    assert "PersonsNotCounted" not in [each["reason"] for each in warnings]
+
+
+async def test_statistics_warn_if_an_earlier_release_cannot_count_persons(tmp_path):
+    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_ROWS_OF_PERSONS}
+    async with federation_of(tmp_path, 2, {**ONLY, "person": "id"}) as (start, get):
+        await asyncio.gather(start(0, visiting(0, 15)), start(1, visiting(1, 15), capabilities=earlier))
+        assert (await get("statistics"))["minCount"] == 11
+        assert "PersonsNotCounted" in [each["reason"] for each in (await get("federation"))["warnings"]]
+
+
+@pytest.mark.parametrize("has_statistics", [True, False])
+async def test_a_confusion_matrix_counts_persons_or_warns(tmp_path, has_statistics):
+    table = {**TABLE, "person": "id"} | ({} if has_statistics else {"statistics": "Disabled", "scaling": "None"})
+    async with federation_of(tmp_path, 1, table) as (start, get):
+        await start(0, visiting(0, 15, held_out=0.2))
+        status = await get("federation")
+    assert bool(status["partialConfusionMatrices"]) == has_statistics
+    assert ("PersonsNotCounted" in [each["reason"] for each in status["warnings"]]) != has_statistics
+
+
+@pytest.mark.parametrize("consents", [False, True])
+async def test_a_number_that_varies_at_one_site_is_rounded_unless_the_site_consents(tmp_path, consents):
+    frames = [frame(0), frame(1).assign(age=0), frame(2).assign(age=0)]
+    gates = [policy(tmp_path / "site", showOwnSums=consents, secureAggregation={}), Gate(), Gate()]
+    async with federation_of(tmp_path, 3, **MASKS) as (start, get):
+        await asyncio.gather(*(start(number, reading(frames[number]), gate=gates[number]) for number in range(3)))
+        age = (await get("statistics"))["columns"][0]
+    assert age["mean"] == pytest.approx(frames[0]["age"].sum() / 1500 if consents else 0)
+    assert bool(age.get("histogram")) == bool(age.get("quantiles")) == consents
 
 
 async def test_values_are_masked_and_identity_keys_confirm_them(tmp_path, monkeypatch):
@@ -419,7 +469,8 @@ async def test_a_constant_column_is_reported_and_shared_values_are_exact_quantil
         document, warnings = await get("statistics"), (await get("federation"))["warnings"]
     (warning,) = (each for each in warnings if each["reason"] != "ValuesMerged")
     assert len(warnings) == 1 + bool(spec)
-    assert document["columns"][1]["quantiles"]["25"] == 0.7
+    # With masks, a reader could subtract the constant, and have the sums of two sites.
+    assert document["columns"][1].get("quantiles", {}).get("25") == (None if spec else 0.7)
     assert (warning["reason"], warning["learner"]) == ("ColumnConstant", "site-1")
     assert f": 'dose', {'a category' if spec else repr('ill')};" in warning["message"]
 
@@ -460,7 +511,7 @@ def test_an_aggregator_is_one_site_for_the_contributors_of_a_column():
     )
     contribution = GroupStatistics(group, table)
     assert contribution.answer(Presence().to_json()).counts.tolist() == [1, 0, 1]
-    assert contribution.answer(ValuePresence().to_json()).counts.tolist() == [1, 0, 1, 0]
+    assert contribution.answer(ValuePresence().to_json()).counts.tolist() == [1, 0, 1, 0] * 2
     totals = Moments().totals(table, contribution.answer(Moments(contributors={"ill": 3}).to_json()))
     assert [(each.count, each.mean) for each in totals.columns.values()] == [(0, None), (0, None), (60, None)]
     assert [(each.reason, each.member) for each in group.context.warnings.latest] == [("ColumnConstant", "ward-0")]

@@ -120,6 +120,14 @@ def test_no_small_cell_of_a_confusion_matrix_follows_from_its_row_or_column(seed
     assert 1 not in (*hidden.sum(axis=0), *hidden.sum(axis=1))
 
 
+def test_no_hidden_cell_of_a_confusion_matrix_follows_from_all_totals_together():
+    for random in map(np.random.default_rng, range(150)):
+        shape = (random.integers(3, 7),) * 2
+        rows, columns = np.nonzero(hidden_cells(random.integers(60, size=shape) * (random.random(shape) < 0.8), 11))
+        totals = np.array([each == index for each in (rows, columns) for index in range(shape[0])], float)
+        assert (np.diag(np.linalg.pinv(totals, 1e-10) @ totals) < 0.999).all()
+
+
 def test_a_confusion_matrix_with_a_small_cell_is_only_published_without_it():
     matrix = ConfusionMatrix(version=1, source="Learners", counts=[[90, 3, 0], [20, 80, 0], [0, 0, 70]])
     whole, (partial,) = _without_small_cells([matrix], 11)

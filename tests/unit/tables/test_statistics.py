@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from metisfl import logs
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.cli.main import main
+from metisfl.disclosure.persons import histogram, least_rows
 from metisfl.display.statistics import statistics_lines
 from metisfl.spec.table import MAX_COLUMNS, TableSpec
 from metisfl.tables.counted import Counted
@@ -247,3 +248,12 @@ def test_a_value_is_counted_in_the_cell_between_whose_edges_it_lies(centre, widt
     values = np.concatenate([edges, np.nextafter(edges, -np.inf), np.nextafter(edges, np.inf), spread, [-1e30, 1e30]])
     below = np.sort(values).searchsorted(edges)
     np.testing.assert_array_equal(grid.count(values), np.diff(below, prepend=0, append=len(values)))
+
+
+@pytest.mark.parametrize("min_count", [1, 2, 11, 50])
+def test_the_least_rows_are_more_than_any_few_persons_have(min_count: int) -> None:
+    for chance in map(np.random.default_rng, range(30)):
+        sites = [chance.geometric(chance.uniform(0.01, 1), 30) for _ in range(3)]
+        counts = np.sum([histogram(np.repeat(np.arange(30), each)) for each in sites], axis=0)
+        most = np.sort(np.concatenate(sites))[::-1][: min_count - 1].sum()
+        assert most < least_rows(counts, min_count) <= max(2.4 * most, min_count)

@@ -10,12 +10,13 @@ from dataclasses import replace
 from metisfl.api.reasons import RunReason
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.warnings import WarningReason
+from metisfl.disclosure.persons import least_rows
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.table import StatisticsMode, TableSpec
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
-from metisfl.tables.questions import Histograms, Moments, Presence, Question, ValuePresence
+from metisfl.tables.questions import Histograms, Moments, Presence, Question, RowsOfPersons, ValuePresence
 from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
@@ -108,6 +109,7 @@ class Statistics(SumsHost[Question]):
             # Learners of release 0.2 add their values to every column.
             totals = totals.with_at_least(self._plan().min_contributors or 0)
             few = await self._values_of_few_sites()
+            table = table.model_copy(update={"min_count": await self._least_rows(totals.rows)})
             histograms = Histograms.after(totals)
             cells = histograms.totals(await self._total(histograms)) if histograms.grids else {}
             search = QuantileSearch.after(histograms, cells, table.min_count)
@@ -120,17 +122,32 @@ class Statistics(SumsHost[Question]):
         else:
             await self.commit(statistics_of(table, totals, histograms, cells, search.shared, few, narrow))
 
+    async def _least_rows(self, rows: int) -> int:
+        """The number of rows that are certain to be those of `minCount` persons. `rows`: all. Raises SumError."""
+        min_count = self.table.min_count
+        if self.table.person is None or min_count == 1:
+            return min_count
+        total = await self._total(RowsOfPersons())
+        if total.wide[0] != rows:
+            self._committed.warnings.add(
+                WarningReason.PERSONS_NOT_COUNTED,
+                "a learner has release 0.3.0 or was lost, and has not said how many rows its persons have, so a count, "
+                f"a bin or a mean can be that of fewer than table.minCount ({min_count}) persons; review the "
+                "statistics and confusion matrices, or upgrade all sites",
+            )
+        return least_rows(total.counts, min_count)
+
     async def _values_of_few_sites(self) -> dict[str, list[bool]]:
-        """With masks: the values of categories that must be merged with others. Raises SumError."""
+        """With masks: the values that must be merged, and the numbers that must be rounded. Raises SumError."""
         minimum, question, presence = self._plan().min_contributors, ValuePresence(), Presence()
-        if not minimum or all(column.is_number for column in self.table.columns):
+        if not minimum:
             return {}
         stored = self.rounds.sums.get(presence.to_json())
         total = stored and stored.total and Summands.from_bytes(stored.total, presence.shape(self.table))
         if not stored or not isinstance(total, Summands) or total.wide[0] != len(stored.contributors):
             self._committed.warnings.add(
                 WarningReason.DISCLOSURE_NOT_CHECKED,
-                "a learner has release 0.3.0 or earlier, so the statistics may show the count of a value that fewer "
+                "a learner has release 0.3.0 or earlier, so the statistics may show the sums of values that fewer "
                 f"than minContributors ({minimum}) sites have; review them, or upgrade all sites",
             )
             return {}
@@ -138,8 +155,8 @@ class Statistics(SumsHost[Question]):
             self._committed.warnings.add(
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
-                f"{listed([repr(name) for name in few])}, so the statistics merge these with others; these sites can "
-                "consent with showOwnSums in their policies",
+                f"{listed([repr(name) for name in few])}, so the statistics merge these with others, or have only "
+                "the magnitude of a number; these sites can consent with showOwnSums in their policies",
             )
         return few
 
@@ -192,6 +209,8 @@ class Statistics(SumsHost[Question]):
 
     async def _sum(self, question: Question, quorum: Quorum = NO_QUORUM) -> Summands:
         def knows(learner: str) -> bool:
+            if isinstance(question, RowsOfPersons):
+                return self._connections.registry.learners[learner].rows_of_persons
             return question.kind in _CONTENTS or self._is_upgraded(learner)
 
         text = question.to_json()
@@ -252,8 +271,8 @@ class Statistics(SumsHost[Question]):
             )
             self._committed.warnings.add(
                 WarningReason.VALUES_WITHHELD,
-                f"some learners have fewer than table.minCount ({document.min_count}) values in a column, and are not "
-                f"in its statistics: {listed(names)}{rule}",
+                f"some learners have fewer than table.minCount ({self.table.min_count}) values in a column, and are "
+                f"not in its statistics: {listed(names)}{rule}",
             )
 
     async def _save(self, question: str, stored: StoredSum) -> None:

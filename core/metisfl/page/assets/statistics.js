@@ -27,7 +27,7 @@ function columnCard(column, statistics) {
 }
 
 function describeColumn({ learners, missing, mean, meanError, deviation, tooFewRows, rounded, quantiles = {} }, { minCount, learners: all }) {
-  if (!learners) return `Too few learners have ${minCount} values.`;
+  if (!learners) return "Too few learners have enough values.";
   return [
     meanError && `mean ${number(mean)}, with an error of ${number(meanError, 2)}`,
     meanError && (tooFewRows ? "too few rows for a deviation" : `deviation ${number(deviation, 3)}`),

@@ -53,6 +53,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.stable_split, and `person` in JoinResponse.table."""
     CAPABILITY_COLUMN_SUMS: _Capability.ValueType  # 53
     """The questions Presence and Ranges, and `contributors` in the others (metisfl.tables.questions)."""
+    CAPABILITY_ROWS_OF_PERSONS: _Capability.ValueType  # 54
+    """The question RowsOfPersons (metisfl.tables.questions)."""
     CAPABILITY_ANALYSES: _Capability.ValueType  # 56
     """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
@@ -100,6 +102,8 @@ CAPABILITY_STABLE_SPLIT: Capability.ValueType  # 52
 """JoinResponse.stable_split, and `person` in JoinResponse.table."""
 CAPABILITY_COLUMN_SUMS: Capability.ValueType  # 53
 """The questions Presence and Ranges, and `contributors` in the others (metisfl.tables.questions)."""
+CAPABILITY_ROWS_OF_PERSONS: Capability.ValueType  # 54
+"""The question RowsOfPersons (metisfl.tables.questions)."""
 CAPABILITY_ANALYSES: Capability.ValueType  # 56
 """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
@@ -694,10 +698,13 @@ class PrivacyPlan(_message.Message):
     ROUNDS_FIELD_NUMBER: _builtins.int
     DIVERGENCES_FIELD_NUMBER: _builtins.int
     REPORTED_EPSILON_FIELD_NUMBER: _builtins.int
+    HAS_UNREPORTED_FIELD_NUMBER: _builtins.int
     rounds: _builtins.int
     """The number of the last planned round."""
     reported_epsilon: _builtins.float
     """The ε that this learner has last reported. A record with less is an old copy, and `divergences` then apply, too."""
+    has_unreported: _builtins.bool
+    """The learner has joined again without reporting a training, which `divergences` therefore do not include."""
     @_builtins.property
     def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
         """As in PrivacySpent. A learner without a record of this federation begins with these, for example after a restore."""
@@ -708,10 +715,11 @@ class PrivacyPlan(_message.Message):
         rounds: _builtins.int = ...,
         divergences: _abc.Iterable[_builtins.float] | None = ...,
         reported_epsilon: _builtins.float = ...,
+        has_unreported: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "reported_epsilon", b"reported_epsilon", "rounds", b"rounds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "has_unreported", b"has_unreported", "reported_epsilon", b"reported_epsilon", "rounds", b"rounds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -84,3 +84,16 @@ def test_a_warning_of_a_learner_makes_epsilon_a_lower_bound(reason, why):
     assert not run.unknown
     run.account.warned({reason})
     assert why in run.unknown
+
+
+def test_a_learner_that_joins_again_is_told_of_a_training_that_it_has_not_reported():
+    def is_told(*, joins):
+        if joins:
+            run.account.joined("clinic-0", run.spec)
+        run.account.fill(task := pb.Task(), "clinic-0", 8, bool)
+        return task.privacy.has_unreported
+
+    (run := Run()).train("clinic-0")
+    assert [is_told(joins=each) for each in (True, False, True)] == [False, False, True]
+    run.train("clinic-0")
+    assert not is_told(joins=False)

@@ -171,3 +171,11 @@ def test_a_lost_record_of_held_out_rows_is_reported_once(tmp_path, evaluations, 
     offered.differential_privacy.private_evaluations = evaluations
     found = [warnings_of(tmp_path, "a", offered, known=known, reported=epsilon_of(known, 1e-5)) for _ in range(2)]
     assert found == [expected, []]
+
+
+@pytest.mark.parametrize("reported", [0.0, 0.5])
+def test_an_unreported_training_is_only_lost_with_the_record(tmp_path, reported):
+    warn = Mock()
+    for _ in range(2):
+        Budgets(tmp_path).charge(private(), STEPS, divergences(0.1, NOISE, 10), warn, reported, has_unreported=True)
+        assert [call.args[0] for call in warn.call_args_list] == ["BudgetRecordLost"]

@@ -1,0 +1,30 @@
+"""How many rows are certain to be those of `minCount` persons, if persons have several rows.
+
+The rules on counts then apply with that number in the place of `minCount`. This holds for any set of rows, so it also
+covers merged values and bins, whose persons could not be added up.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+BOUNDS = np.unique(np.ceil(2 ** (np.arange(121) / 4))).astype(np.int64)
+"""The most rows that a person has in each cell of `histogram`."""
+
+
+def histogram(persons: NDArray[Any]) -> NDArray[np.int64]:
+    """Counts persons by their number of rows, in the shape of BOUNDS. `persons`: identifies the person of each row."""
+    return np.bincount(BOUNDS.searchsorted(np.unique(persons, return_counts=True)[1]), minlength=len(BOUNDS))
+
+
+def least_rows(counts: NDArray[np.int64], min_count: int) -> int:
+    """More rows than any `min_count` - 1 persons have together. `counts`: a total of `histogram`.
+
+    The number is shown. Unless it is `min_count`, it is a power of two, whose digits do not give one person's rows.
+    """
+    largest = np.diff(np.minimum(counts[::-1].cumsum(), min_count - 1), prepend=0)
+    rows = int(largest @ BOUNDS[::-1])
+    return min_count if rows < min_count else 1 << rows.bit_length()
