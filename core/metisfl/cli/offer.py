@@ -174,6 +174,9 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
             withdrawal = Withdrawal(withdrawn=study_id, site=site, issued=datetime.now(UTC))
             Inbox(to, site).put(study_id, seal(withdrawal, key, cards[site].key), withdraws=True)
         click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
+    if others := [site for site in cards if site not in sites]:
+        why = "their part of the inbox does not list it, or may not be read"
+        click.echo(f"warning: it is not withdrawn from {', '.join(others)}: {why}", err=True)
     click.echo("sites keep the files that they have fetched; one of release 0.3.0 does not understand a withdrawal")
 
 

@@ -290,13 +290,18 @@ def _decide(folder: SiteFolder, study: Study, command: str, by: str, digest: str
 
 def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) -> None:
     """Other studies may still run the code that the steward has decided against."""
-    from metisfl.offers.studies import CLOSED
+    from contextlib import suppress
 
+    from metisfl.offers import OfferError, journal
+
+    entries: list[journal.Entry] = []
+    with suppress(OfferError):  # A damaged journal must not keep studies from being stopped.
+        entries = folder.entries()
     approved = (offer for offer in folder.approved() if offer.study_id == study.id)
     codes = {offer.code_digest for offer in (study.offer, *approved)}
     for other in folder.studies()[0]:
-        if other.in_force and other.state(datetime.now(UTC)) not in CLOSED and other.offer.code_digest in codes:
-            if revokes and other.in_force.by and other.in_force.by.automatic:
+        if other.is_approved and (folder.decided(other) or other.offer).code_digest in codes:
+            if revokes and journal.was_automatic(other, entries):
                 _decide(folder, other, "revoke", by)
             else:
                 click.echo(f"warning: {other.id} has the same code, and remains approved until you revoke it", err=True)

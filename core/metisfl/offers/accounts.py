@@ -74,18 +74,18 @@ class Account:
         entries, approved, now, served = folder.entries(), folder.approved(), datetime.now(UTC), folder.is_served()
         accounts, named = [], labels(studies)
         for study in sorted(studies, key=lambda each: each.offer.issued):
+            own = [entry for entry in entries if entry.study == study.id]
             try:
-                sent = sent_phrases(_ledger(folder.workplace(study.key), expected=study.has_started))
+                sent = sent_phrases(_ledger(folder.workplace(study.key), study, own))
             except (OSError, ledger.LedgerError) as error:
                 sent = ["not known, because the study's ledger is missing or damaged"]
                 problems.append(f"the ledger of {named[study.key]} cannot be read: {error}")
-            own = [entry for entry in entries if entry.study == study.id]
             offers = [offer for offer in approved if offer.study_id == study.id]
             accounts.append(StudyAccount(study, named[study.key], study.state(now, served=served), own, offers, sent))
         lost = (entry for entry in entries if entry.study and entry.study not in {study.id for study in studies})
         problems += [f"a study whose offer is no longer stored: {decision_line(entry)}" for entry in lost]
         for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
-            if place.parents[1].name not in named:
+            if place.parents[1].name not in {study.key for study in studies if study.has_started}:
                 problems.append(f"{place} belongs to none of these studies; read it with `metisfl ledger`")
         left = {}
         for dataset in site.spec.datasets:
@@ -146,7 +146,11 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
     return [*phrases, f"{size(total)} of model data in all"] if total else phrases
 
 
-def _ledger(place: Path, *, expected: bool) -> Iterator[ledger.Entry]:
+def _ledger(place: Path, study: Study, entries: Iterable[Entry]) -> Iterator[ledger.Entry]:
     """A learner that has never reached its controller may have no ledger, but it has a folder."""
-    if (file := place / "state" / ledger.FILE).is_file() or (expected and not file.parent.is_dir()):
+    # Until the study starts, its folder can hold a run that it has replaced in release 0.3.0.
+    if not study.has_started:
+        return
+    file, has_ended = place / "state" / ledger.FILE, any(entry.kind is Event.ENDED for entry in entries)
+    if file.is_file() or has_ended or not file.parent.is_dir():
         yield from ledger.read_ledger(file)

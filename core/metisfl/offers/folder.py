@@ -99,6 +99,8 @@ class SiteFolder:
                 if sealed is None or checksum(sealed) == listed:
                     refused.add((study, listed))
                 yield f"the offer of {study} is refused: {error}"
+            except OSError as error:
+                yield f"the offer of {study}, or its withdrawal, cannot be stored: {error.strerror or error}"
 
     def _has_read(self, study: str, listed: str) -> bool:
         name = study.partition(".")[0]
@@ -162,6 +164,12 @@ class SiteFolder:
         return sorted(filter(None, found), key=lambda offer: offer.issued)
 
     # ---- decisions
+
+    def decided(self, study: Study) -> Offer | None:
+        """The offer that the last decision is about. Of earlier offers, only the approved ones are kept."""
+        if (decision := study.decision) is None:
+            return None
+        return study.offer if decision.digest == study.offer.digest else self._read("approved", decision.digest, Offer)
 
     def decide(self, key: str, command: str, digest: str = "", by: Decider | None = None) -> Study:
         """Carry out a steward's command; see `Study.decided`. One that stops a study also works on a full disk."""
@@ -237,7 +245,7 @@ class SiteFolder:
         unrecorded -= {entry.offer for entry in kept if entry.kind is journal.Event.APPROVED}
         # A folder of release 0.3.0 has approvals, and no journal.
         studies = self.studies()[0] if unrecorded else [self.study(key) for key in keys]
-        due = [entry for study in studies for entry in journal.entries_of(study, now)]
+        due = [entry for study in studies for entry in journal.entries_of(study, self.decided(study), now)]
         if unrecorded:
             due.sort(key=lambda entry: entry.at or now)
         unrecorded -= {entry.offer for entry in due if entry.kind is journal.Event.APPROVED and entry.code}

@@ -65,19 +65,22 @@ class Entry(SpecModel):
         return self.study.partition(".")[0]
 
 
-def entries_of(study: Study, now: datetime) -> Iterator[Entry]:
-    """Those that the journal must have for the study as it is."""
+def entries_of(study: Study, decided: Offer | None, now: datetime) -> Iterator[Entry]:
+    """Those that the journal must have for the study as it is. `decided`: the offer that the last decision is about, if
+    the site still has it. In a folder of release 0.3.0, that can be the offer of another run."""
     offer, received, decision, progress = study.offer, study.received, study.decision, study.progress
     if decision is not None:
         kind = Event.RESUMED if decision.command == "resume" else Event(decision.state.value)
-        # The code of an earlier offer is no longer known here.
-        earlier = {} if decision.digest == offer.digest else {"offer": decision.digest, "code": ""}
-        yield _entry(offer, kind, "decided", decision.at, by=decision.by).model_copy(update=earlier)
+        unknown = {} if decided else {"offer": decision.digest, "code": ""}
+        yield _entry(decided or offer, kind, "decided", decision.at, by=decision.by).model_copy(update=unknown)
     if progress is not None and progress.state in FINAL:
-        key = f"{offer.study_id} {progress.state} {progress.decided.isoformat()}"
-        yield _entry(offer, Event(progress.state.value), "", progress.since).model_copy(update={"key": key})
+        ran = decided if decided and decision and decision.at == progress.decided else offer
+        # Without the study's id, which changes if a decision replaces that about another run.
+        key = f"{study.key} {progress.state} {progress.decided.isoformat()}"
+        yield _entry(ran, Event(progress.state.value), "", progress.since).model_copy(update={"key": key})
     if study.state(now) is State.WAITING:
-        key = f"{offer.study_id} offered {offer.digest} {decision.at.isoformat() if decision else ''}"
+        times = (each.isoformat() for each in (decision and decision.at, received.asked_again) if each)
+        key = f"{offer.study_id} offered {offer.digest} {' '.join(times)}"
         yield _entry(offer, Event.WAITING, "", offer.issued).model_copy(update={"key": key})
     for kind, at in ((Event.WITHDRAWN, received.withdrawn), (Event.CLEANED, received.cleaned)):
         if at is not None:
@@ -101,6 +104,14 @@ def is_objected_to(offer: Offer, entries: Sequence[Entry]) -> bool:
             to_code &= entry.code != code
             to_name &= entry.name != name
     return to_code or to_name
+
+
+def was_automatic(study: Study, entries: Sequence[Entry]) -> bool:
+    """Whether no person has given the study's last approval. Pausing and resuming it do not count as one."""
+    deciders = [entry.by for entry in entries if entry.kind is Event.APPROVED and entry.study == study.id]
+    if study.decision is not None and study.decision.command == "approve":
+        deciders.append(study.decision.by)
+    return any(by and by.automatic for by in deciders[-1:])
 
 
 def standing(approved: Sequence[Offer], entries: Sequence[Entry]) -> list[Offer]:

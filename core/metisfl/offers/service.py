@@ -237,17 +237,19 @@ class Service:
     # ---- the inbox and the steward
 
     def _poll(self, stop: threading.Event) -> None:
+        """No error ends this, because the service would look well and never hear of a withdrawal again."""
         refused: set[tuple[str, str]] = set()
         said, site = set[str](), self._site
         while True:
             if site is not self._site:
                 site, refused, self._reviewed = self._site, set(), set()
-            with self._reporting("inbox"):
+            with self._reporting("inbox", Exception):
                 problems = list(self._folder.fetch(site, refused))
                 for problem in (each for each in problems if each not in said):
                     _log.warning("%s", escaped(problem))
                 said = set(problems)
-            self.attend()
+            with self._reporting("approvals and events", Exception):
+                self.attend()
             if stop.wait(site.spec.poll_seconds):
                 return
 
@@ -286,17 +288,19 @@ class Service:
         self._folder.record(*(each.key for each in studies))
         entries = self._folder.entries()
         paused = (each for each in studies if each.decision and each.decision.state is State.PAUSED)
-        if unreadable or any(each.name == study.name or each.offer.code_digest == offer.code_digest for each in paused):
+        held = (self._folder.decided(each) or each.offer for each in paused)
+        if unreadable or any(each.terms.study == study.name or each.code_digest == offer.code_digest for each in held):
             return False
         standing = journal.standing(self._folder.approved(), entries)
         return not journal.is_objected_to(offer, entries) and review.is_known(offer, standing)
 
     @contextmanager
-    def _reporting(self, subject: str) -> Iterator[None]:
+    def _reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
         """A problem with one study or file is logged once, and does not stop the others."""
+        caught = (OfferError, OSError, *more)
         try:
             yield
-        except (OfferError, OSError) as error:
+        except caught as error:
             self._say(subject, f"{subject}: {error}", logging.WARNING)
         else:
             self._said.pop(subject, None)

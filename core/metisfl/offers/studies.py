@@ -89,6 +89,9 @@ class Received(SpecModel):
     used_up: AwareDatetime | None = None
     """The time of a decision that no longer lets the study run, because it has ended or was withdrawn since."""
 
+    asked_again: AwareDatetime | None = None
+    """The time of the last offer that did not just renew a current one."""
+
     cleaned: AwareDatetime | None = None
 
     def knows(self, checksum: str) -> bool:
@@ -106,7 +109,9 @@ class Received(SpecModel):
         if any(each != message.digest and each[:SHORT_DIGEST] == message.short_digest for each in self.digests):
             raise OfferError("it differs from an earlier offer, and its digest begins alike")
         digests = sorted({*self.digests, message.digest})
-        return seen.model_copy(update={"offer": message, "digests": digests, "withdrawn": None})
+        renews = message.digest == self.offer.digest and not self.withdrawn and message.issued < self.offer.expires
+        asked = self.asked_again if renews else message.issued
+        return seen.model_copy(update={"offer": message, "digests": digests, "withdrawn": None, "asked_again": asked})
 
 
 class Decider(SpecModel):
@@ -175,6 +180,15 @@ class Study:
         return decision
 
     @property
+    def is_approved(self) -> bool:
+        """Whether an offer of the study can run without another approval, now or when it is sent again."""
+        decision, received, progress = self.decision, self.received, self.progress
+        if decision is None or decision.state in REJECTED or decision.at == received.used_up:
+            return False
+        ended = progress is not None and (progress.decided, progress.state) == (decision.at, State.ENDED)
+        return not (ended or received.withdrawn or received.cleaned)
+
+    @property
     def result(self) -> Progress | None:
         """The progress, if it belongs to the decision in force."""
         decision, progress = self.in_force, self.progress
@@ -199,10 +213,12 @@ class Study:
     def remark(self, now: datetime, *, served: bool = True) -> str:
         """What a steward should know besides the state. It can quote the learner's errors."""
         state, result = self.state(now, served=served), self.result
+        if self._is_untold:
+            return "the coordinator has not been told"
         if self.received.cleaned:
             return "its files were removed" + (", so only a new run can continue it" if state is State.WAITING else "")
         if state in REJECTED:
-            return "the coordinator has not been told" if self._is_untold else ""
+            return ""
         if state is State.WAITING and self.decision and self.decision.at == self.received.used_up:
             return "it was offered again after its end"
         if state is State.WAITING and self.decision:
@@ -215,10 +231,10 @@ class Study:
         return result.message
 
     def work(self, now: datetime) -> Work | None:
-        if self.received.cleaned or (decision := self.in_force) is None:
+        if (decision := self.in_force) is None:
             return None
         if self.state(now) in UNDER_WAY:
-            return Work.LEARN
+            return None if self.received.cleaned else Work.LEARN
         return Work.TELL if self._is_untold and now < max(decision.at, self.offer.issued) + TELLING else None
 
     @property
@@ -227,7 +243,7 @@ class Study:
         decision, progress = self.in_force, self.progress
         if decision is None or decision.state not in REJECTED or self.received.withdrawn:
             return False
-        if progress is None or self.offer.issued > (progress.issued or decision.at):
+        if progress is None or self.offer.issued > (progress.issued or progress.decided):
             return True
         return not (progress.state is State.ENDED or (progress is self.result and progress.state in REJECTED))
 
@@ -262,11 +278,11 @@ class Study:
         return len(beginning) >= SHORT_DIGEST and self.offer.digest.startswith(beginning.lower())
 
     def after(self, message: Offer | Withdrawal, checksum: str) -> Received:
-        """A renewed offer keeps its approval, unless the study has ended or was withdrawn. Raises OfferError."""
+        """A renewed offer keeps its approval, unless the study is in FINAL or was withdrawn. Raises OfferError."""
         received, decision, result = self.received.followed_by(message, checksum), self.in_force, self.result
         if decision is None and self.received.withdrawn:
             decision = self.decision
-        ended = result is not None and result.state is State.ENDED and message.issued > (result.since or result.decided)
+        ended = result is not None and result.state in FINAL and message.issued > (result.since or result.decided)
         is_over = ended or self.received.withdrawn is not None
         if isinstance(message, Offer) and is_over and decision is not None and decision.state not in REJECTED:
             return received.model_copy(update={"used_up": decision.at})

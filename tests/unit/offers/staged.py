@@ -56,10 +56,12 @@ class Stage(Consortium):
         federation, place = parse_federation(document), RunFolder(self.root / run)
         write_bundles(federation, place, place.prepare(federation, resume=False), "127.0.0.1:1")
 
+    def where(self):
+        return ["--sites", self.root / "cards", "--sign", self.root / "signing", "--to", self.root / "inbox"]
+
     def send(self, run, *options, status=0):
         """Returns what the coordinator reads."""
-        where = ["--sites", self.root / "cards", "--sign", self.root / "signing", "--to", self.root / "inbox"]
-        printed = self.metisfl("offer", run if status else self.root / run, *where, *options, status=status)
+        printed = self.metisfl("offer", run if status else self.root / run, *self.where(), *options, status=status)
         assert not list(self.folder.fetch(self.folder.settings(), set()))
         return printed
 

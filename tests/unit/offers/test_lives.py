@@ -11,7 +11,7 @@ from metisfl.offers.inbox import Inbox, checksum
 from metisfl.offers.journal import DECISIONS
 from metisfl.offers.making import read_cards
 from metisfl.offers.offer import Offer, Withdrawal, seal
-from metisfl.offers.studies import COMMANDS, REJECTED, Decider, State
+from metisfl.offers.studies import COMMANDS, FINAL, REJECTED, Decider, State
 from tests.integration.offers.consortium import LEARNER
 from tests.unit.offers.staged import SITE
 
@@ -66,7 +66,7 @@ def test_every_state_is_true_after_any_commands_and_faults(staged, seed):
             fact.withdrawn = True
         elif action in ("renew", "change"):
             deliver(stage, renewed(study.offer, rounds=study.offer.terms.rounds + (action == "change")))
-            if action == "change" or (before not in REJECTED and (fact.withdrawn or before is State.ENDED)):
+            if action == "change" or (before not in REJECTED and (fact.withdrawn or before in FINAL)):
                 fact.last = None
             fact.withdrawn = False
         stage.settle(7)
