@@ -297,7 +297,7 @@ class Service:
     @contextmanager
     def _reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
         """A problem with one study or file is logged once, and does not stop the others."""
-        caught = (OfferError, OSError, *more)
+        caught: tuple[type[Exception], ...] = (OfferError, OSError, *more)
         try:
             yield
         except caught as error:
