@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 
 from metisfl.api.warnings import WarningReason
+from metisfl.metrics.calibration import AT_MOST
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.protocol import ProtocolType
@@ -183,10 +184,10 @@ class Monitor:
 
     def _check_coverage(self, known: m.RecordMetrics) -> None:
         """Sites that withhold metrics, or do not share them, do not say which ones are undefined."""
-        names = {name for report in known.reports.values() for name in report.metrics}
+        names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
         for learner, report in known.reports.items():
             # An aggregator whose group has no held-out examples reports one example and no metrics.
-            if len(report.metrics) < len(names) and (report.metrics or report.examples > 1):
+            if not names <= report.metrics.keys() and (report.metrics or report.examples > 1):
                 missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
                 self._left_out(learner, known.version, report, missing, "undefined, withheld or not reported")
 

@@ -168,7 +168,7 @@ class WarningReason(StrEnum):
     """A site does not send metrics of fewer examples than its policy's minExamples, or private metrics that its
     policy or the budget does not allow."""
     CALIBRATION_MERGED = "CalibrationMerged"
-    """A site has merged bins for table.minCount, so the true calibration error can be much larger than the metric."""
+    """A site has merged bins for table.minCount, so calibration is only an upper bound: calibration_at_most."""
     STEPS_NOT_OBSERVED = "StepsNotObserved"
     """A site's policy limits the rows of a training, and the learner's loop does not show which ones its steps use."""
     STEPS_AVERAGED = "StepsAveraged"

@@ -212,8 +212,17 @@ def _trees(result: TreesResult) -> Iterator[str]:
     yield _heading(f"{plural(result.trees, 'boosted tree')}; outcome {_event(result.outcome, result)}", **counts)
     if result.metrics:
         yield "on the held-out rows: " + ", ".join(f"{name} {number(value)}" for name, value in result.metrics.items())
-    features = sorted(result.importance.items(), key=lambda each: -each[1])[:_MAX_FEATURES]
-    yield from _table(["feature", "share of the gain"], [[name, f"{100 * share:.1f} %"] for name, share in features])
+    features = sorted(result.importance.items(), key=lambda each: -each[1])
+    rows = [[_feature(result, name), f"{100 * share:.1f} %"] for name, share in features[:_MAX_FEATURES]]
+    yield from _table(["feature", "share of the gain"], rows)
+    if len(rows) < len(features):
+        yield f"the {len(rows)} most important of {len(features)} features; the CSV file has all"
+
+
+def _feature(result: TreesResult, name: str) -> str:
+    """`name`: a column, or column=value. Both may contain an equals sign."""
+    column = max((each for each in result.labels if f"{name}=".startswith(f"{each}=")), key=len, default=name)
+    return _title(result, column) + name[len(column) :]
 
 
 def _event(column: str, result: RegressionResult | SurvivalResult | TreesResult) -> str:

@@ -5,12 +5,16 @@ The sums of one label have shape (3 · BINS,): the examples in each bin, the sum
 
 from __future__ import annotations
 
+import math
 from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
 BINS = 10
+
+AT_MOST = "calibration_at_most"
+"""The metric with `upper_bound`. It is an ordinary one, which controllers of every release accept."""
 
 _TOLERANCE = 0.01
 """Merging may change the error by so much without a warning."""
@@ -61,6 +65,12 @@ def hides_error(exact: _Sums, sent: _Sums) -> bool:
     examples, risks, events = np.split(exact, 3)
     _, sent_risks, sent_events = np.split(sent, 3)
     return bool(np.abs(risks - events - sent_risks + sent_events).sum() > _TOLERANCE * examples.sum())
+
+
+def upper_bound(exact: _Sums) -> float:
+    """A site's error before merging, rounded up so that it shows no single risk. Errors can cancel between sites, but
+    not grow, so the mean of these bounds is at least the error of all examples."""
+    return math.ceil(100 * error(exact)) / 100
 
 
 def _is_small(group: _Sums, min_count: int) -> bool:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 from typing import Annotated
 
 from pydantic import Field, TypeAdapter
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec
+from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType
 from metisfl.spec.conditions import equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.groups import HAS_EVALUATORS
@@ -48,6 +49,20 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str
     yield from (f"two analyses are named '{name}'" for name in dict.fromkeys(names) if names.count(name) > 1)
     for entry in analyses:
         yield from entry.problems(table)
+    yield from unequal_times(analyses, table)
+
+
+def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:
+    """Each result keeps its own times `minCount` events apart, but not from those of another result."""
+    first: dict[str | None, AnalysisSpec] = {}
+    for entry in analyses:
+        if entry.type is AnalysisType.KAPLAN_MEIER and table.min_count > 1:
+            other = first.setdefault(entry.time, entry)
+            if set(map(Decimal, entry.times or ())) != set(map(Decimal, other.times or ())):
+                yield (
+                    f"analyses '{other.name}' and '{entry.name}' have different times of '{entry.time}', so their "
+                    "difference could show a few events; give both the same times"
+                )
 
 
 _ANALYSES = Setting("analyses", has("analyses"))

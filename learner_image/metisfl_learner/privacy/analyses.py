@@ -11,7 +11,7 @@ from metisfl.disclosure.sites import consenting
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.row_sets import UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
-from metisfl.spec.studies import read_analyses
+from metisfl.spec.studies import read_analyses, unequal_times
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
@@ -34,6 +34,8 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise FatalError(ExitCode.REFUSED, message) from error
     if terms.differential_privacy is not None or terms.encryption is not None:
         raise FatalError(ExitCode.REFUSED, "the federation has noise or encryption, and asks for analyses without them")
+    if problem := next(unequal_times(analyses, table), None):
+        raise FatalError(ExitCode.REFUSED, problem)
     for entry in analyses:
         if policy is not None:
             _check_entry(entry, policy, analyses)
@@ -58,6 +60,12 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
     if entry.type is AnalysisType.KAPLAN_MEIER and least is not None and entry.step_of_time < Decimal(least):
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} has timeStep {entry.step_of_time}, and must have {least} or more"
+        )
+    times = {name for each in analyses for name in (each.time, each.exposure)}
+    if least is not None and (ranked := [name for name in entry.medians or () if name in times]):
+        raise PolicyError(
+            "minTimeStep",
+            f"analysis {entry.name} would count the time '{ranked[0]}' in steps below {least}; remove it from medians",
         )
 
 

@@ -389,7 +389,11 @@ class Gate:
                 each.values[:] = sums.ravel()
                 if each.name == CALIBRATION and calibration.hides_error(exact, sums):
                     message = "bins of calibration with a count below table.minCount are merged, so errors cancel"
-                    warn("CalibrationMerged", f"{message}; the true calibration error can be much larger")
+                    warn("CalibrationMerged", f"{message}; {calibration.AT_MOST} is an upper bound of the true error")
+                    # An aggregator may already have the bound of its learners, from before they merged their bins.
+                    if all(metric.name != calibration.AT_MOST for metric in evaluation.metrics):
+                        bound = calibration.upper_bound(exact)
+                        evaluation.metrics.add(name=calibration.AT_MOST, value=bound, examples=each.examples)
             else:
                 warn("MetricsWithheld", f"{each.name} is not sent: it would show a count below table.minCount")
                 del evaluation.sums[index]

@@ -12,6 +12,8 @@ from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost
 from metisfl.exits import POLICY_REFUSAL
+from metisfl.metrics.calibration import AT_MOST
+from metisfl.metrics.pooled import CALIBRATION
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -193,7 +195,7 @@ class Rules:
                 del metrics[index]
 
     def _lists(self, metric: str) -> bool:
-        names = METRICS if metric == NOISY_COUNTS else (metric,)
+        names = METRICS if metric == NOISY_COUNTS else (CALIBRATION if metric == AT_MOST else metric,)
         return self.spec.metrics is None or all(name in self.spec.metrics for name in names)
 
     def allows_histogram(self, examples: int) -> bool:

@@ -10,6 +10,8 @@ from sklearn import metrics
 
 from metisfl.analyses.interface import AnalysisError
 from metisfl.analyses.trees import histograms
+from metisfl.api.analyses import TreesResult
+from metisfl.display.analyses import analyses_lines
 from tests.unit.analyses.in_memory import analysis_of, patients, reasons, rows_of, run
 
 TREES = {"type": "BoostedTrees", "outcome": "y"}
@@ -201,3 +203,11 @@ def test_a_site_validates_the_question(wrong):
     analysis = analysis_of(frame, **TREES, trees=1)
     with pytest.raises(AnalysisError, match="the question"):
         analysis.contribute(rows_of(frame, analysis.columns), log[2][0].replace(**wrong))
+
+
+def test_the_terminal_labels_features_and_says_how_many_it_leaves_out():
+    shares = {"age": 0.5, "arm=a=b": 0.3, "ages": 0.2} | {f"x{index}": 0 for index in range(9)}
+    labels = {"age": {"label": "Age", "unit": "years"}, "arm": {"label": "Treatment"}}
+    lines = list(analyses_lines({"risk": TreesResult(outcome="ill", importance=shares, labels=labels)}))
+    assert [line.split("  ")[1] for line in lines[2:5]] == ["Age (years)", "Treatment=a=b", "ages"]
+    assert "the 10 most important of 12 features" in lines[-2]

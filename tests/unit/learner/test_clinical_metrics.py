@@ -11,6 +11,7 @@ from metisfl.metrics import calibration
 from metisfl.metrics.pooled import sums_of, total_of, values_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, combined_metrics, totals
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.pooling import PooledMetrics
@@ -75,6 +76,38 @@ def test_merged_bins_do_not_flatter_an_overconfident_model_without_a_warning(row
     assert is_warned in (warned, None)
     right = calibration_error(targets.ravel(), risks.ravel())
     assert warned or calibration.error(sum(sent)) == pytest.approx(right, abs=0.01)
+
+
+def released(sums, metrics=()):
+    """What the controller gets of a site whose policy has a minCount of 11."""
+    message = pb.Evaluation(
+        examples=round(sums[: calibration.BINS].sum()),
+        sums=[pb.MetricSums(name="calibration", values=sums.ravel())],
+        metrics=[{"name": name, "value": mean.value} for name, mean in dict(metrics).items() if not mean.pooled],
+    )
+    gate = Gate(Rules(PolicySpec.model_validate({"table": {"minCount": 11}, "metrics": ["calibration"]})))
+    gate.release_evaluation(message, lambda *_, **__: None, protected=False)
+    sent = {each.name: sums_of(each.name, each.values) for each in message.sums}
+    return EvaluationReport(message.examples, {each.name: each.value for each in message.metrics}, sums=sent)
+
+
+@pytest.mark.parametrize("sizes", [(130, 130, 130), (130, 130, 50_000), (50_000, 50_000)])
+@pytest.mark.parametrize("seed", range(3))
+def test_the_error_of_merged_bins_is_right_or_an_upper_bound_also_behind_an_aggregator(sizes, seed):
+    random = np.random.default_rng(seed)
+    x = random.normal(size=sum(sizes))
+    targets, risks = random.logistic(size=x.shape) < 0.3 * x - 1.5, expit(2.2 * x - 2.8)
+    sites = np.split(np.arange(len(x)), np.cumsum(sizes)[:-1])
+    reports = [released(pooled("calibration", "add_probabilities", targets[each], risks[each])) for each in sites]
+    group = released(totals(reports[:2])["calibration"].sums, combined_metrics(reports[:2]))
+    right = calibration_error(targets, risks)
+    for found in map(combined_metrics, (reports, [group, *reports[2:]])):
+        if min(sizes) == 130:
+            assert found["calibration"].value == found["calibration_at_most"].value
+            assert right - 0.002 < found["calibration"].value < right + 0.04
+        else:
+            assert found.keys() == {"calibration"}
+            assert found["calibration"].value == pytest.approx(right, abs=0.01)
 
 
 @pytest.mark.parametrize("seed", range(30))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from metisfl.metrics.pooled import Sums, total_of, values_of
+from metisfl.metrics.calibration import AT_MOST
+from metisfl.metrics.pooled import CALIBRATION, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -36,7 +37,8 @@ class EvaluationReport:
     @property
     def own_metrics(self) -> dict[str, float]:
         """`metrics`, and the pooled metrics of this learner's examples alone."""
-        return {**self.metrics, **values_of(self.sums)}
+        found = {**self.metrics, **values_of(self.sums)}
+        return found | {CALIBRATION: found[AT_MOST]} if {CALIBRATION, AT_MOST} <= found.keys() else found
 
 
 @dataclass(frozen=True)
@@ -77,7 +79,20 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
     values = values_of({name: total.sums for name, total in found.items()})
     means = {name: mean for name, mean in weighted_means(reports).items() if name not in pooled}
     means |= {name: Mean(value, found[name].examples, pooled=True) for name, value in values.items()}
+    if CALIBRATION in values and AT_MOST in means:
+        means[AT_MOST] = _calibration_bound(reports)
+        means[CALIBRATION] = replace(means[AT_MOST], pooled=True)  # An aggregator sends its sums instead.
     return means | private_means(found)
+
+
+def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
+    """The mean of the learners' own errors. It replaces the error of merged bins, which would flatter the model."""
+    own = (
+        EvaluationReport(_weight(report, CALIBRATION), {CALIBRATION: error})
+        for report in reports
+        if CALIBRATION in report.sums and (error := report.own_metrics.get(CALIBRATION)) is not None
+    )
+    return weighted_means(own)[CALIBRATION]
 
 
 def noisy_counts(found: Mapping[str, Total]) -> NoisyCounts | None:

@@ -135,14 +135,22 @@ function treesView(result) {
   const measured = Object.entries(metrics).map(([metric, value]) => `${metric} ${decimals(value)}`).join(" · ");
   const features = Object.entries(importance).sort((a, b) => b[1] - a[1]).slice(0, MAX_FEATURES);
   if (!features.length) return [description];
+  const count = Object.keys(importance).length;
+  const which = features.length < count ? `The ${features.length} most important of ${count} features` : "The features";
   const bars = features.flatMap(([feature, share]) => [
-    element("span", {}, feature),
+    element("span", {}, featureTitle(result, feature)),
     element("progress", { max: features[0][1] || 1, value: share, "aria-hidden": "true" }),
     element("span", { class: "number" }, `${(100 * share).toFixed(1)} %`),
   ]);
   return [description, element("figure", { class: "card" }, measured ? element("p", {}, `On the held-out rows: ${measured}`) : undefined,
     element("div", { class: "categories" }, ...bars),
-    element("figcaption", {}, "The most important features, by their share of the gain of all splits."))];
+    element("figcaption", {}, `${which}, by their share of the gain of all splits.`))];
+}
+
+/** `name`: a column, or column=value. Both may contain an equals sign. */
+function featureTitle(result, name) {
+  const [column = name] = Object.keys(result.labels ?? {}).filter((each) => `${name}=`.startsWith(`${each}=`)).sort((a, b) => b.length - a.length);
+  return columnTitle(result, column) + name.slice(column.length);
 }
 
 /** Also for types that a later release has added. */

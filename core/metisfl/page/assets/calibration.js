@@ -10,7 +10,7 @@ export class CalibrationSection {
   static fields = ["federation"];
 
   update({ federation }) {
-    const found = federation.calibrationCurves ?? [], shown = JSON.stringify(found);
+    const found = (federation.calibrationCurves ?? []).map((curve) => ({ ...curve, bound: boundOf(curve, federation) })), shown = JSON.stringify(found);
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#calibration"), found.length > 0);
@@ -18,11 +18,18 @@ export class CalibrationSection {
   }
 }
 
-function calibrationFigure({ version, source, label, error, bins, merged }) {
+/** The upper bound of the error before sites merged bins. With several classes, only their mean has one. */
+function boundOf({ version, source, label }, { metrics, evaluatorMetrics }) {
+  const known = label === undefined ? (source === "Evaluators" ? evaluatorMetrics : metrics) : [];
+  return known?.find((each) => each.name === "calibration_at_most" && each.version === version)?.value;
+}
+
+function calibrationFigure({ version, source, label, error, bins, merged, bound }) {
+  const value = bound === undefined ? `${decimals(error)}${merged ? " of the merged bins" : ""}` : `at most ${decimals(bound)}`;
   const name = label === undefined ? "calibration" : `calibration-${label}`;
-  const caption = `${label === undefined ? "Calibration" : `Class ${label}: calibration`} error ${decimals(error)}: version ${version} ` +
+  const caption = `${label === undefined ? "Calibration" : `Class ${label}: calibration`} error ${value}: version ${version} ` +
     `on the held-out examples of all ${source.toLowerCase()}. Each point is a bin of risks, with its 95 % interval.` +
-    (merged ? " Sites merge bins with few events, so the true error can be much larger." : "");
+    (merged ? " Sites merge bins with few events, so the plot can look much better than the model is." : "");
   return plotFigure(name, caption, (width) => drawCalibration(bins, width), caption);
 }
 
