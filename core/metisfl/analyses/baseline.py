@@ -135,7 +135,7 @@ class Table(BuiltIn):
             for name, size, is_left_out in zip(self.groups, sizes, left_out, strict=True)
         ]
         lines = [self._completed(line, groups, question) for line in lines]
-        problems = [*self._problems(question, sizes, counts, lines), *self._withheld_quartiles(question, groups, lines)]
+        problems = [*self._problems(question, sizes, counts, lines), *self._quartile_problems(question, groups, lines)]
         return TableResult(
             **self.summary(rows, totals, problems),
             by=self.spec.by,
@@ -172,6 +172,8 @@ class Table(BuiltIn):
             searched = _with_total((present >= self.table.min_count) & ~few & ~question["few_groups"], present)
             return question.replace(searched=searched, grids=np.zeros((*searched.shape, 2)))
         searched, cells, grids = question["searched"], totals["cells"], question["grids"].copy()
+        if "skewed" not in question:
+            question = question.replace(skewed=searched & np.apply_along_axis(quartiles.differ_in_scale, -1, cells))
         for place in map(tuple, np.argwhere(searched)):
             grids[place] = quartiles.finer(cells[place], grids[place])
         if (grids != question["grids"]).any():
@@ -344,12 +346,20 @@ class Table(BuiltIn):
             message = f"some cells of {listed(names)} are hidden or rounded, as they would show a count below {limit}"
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
 
-    def _withheld_quartiles(
+    def _quartile_problems(
         self, question: Question, groups: list[Group], lines: list[Characteristic]
     ) -> Iterator[Problem]:
         of_sites = [each.name for each, few in zip(self.ranked, question.get("ranks_of_few", ()), strict=True) if few]
         if of_sites:
             yield self.few_sites(question, f"some medians of {listed(of_sites)} are hidden", "varying values", of_sites)
+        if self.ranked:
+            skewed = question["skewed"] & ~np.isnan(question["quartiles"]).any(axis=-1)
+            if names := [each.name for each, groups in zip(self.ranked, skewed, strict=True) if groups.any()]:
+                message = (
+                    f"the quartiles of {listed(names)} lie on very different scales, so the small ones are rounded "
+                    "coarsely, or to 0; take logarithms"
+                )
+                yield Problem(reason=ProblemReason.COARSE_BINS, message=message, terms=names)
         incomplete = (
             line.column
             for line in lines

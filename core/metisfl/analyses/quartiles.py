@@ -36,6 +36,16 @@ def finer(counts: Counts, grid: Floats) -> Floats:
     return grid if 0 < grid[1] <= step else np.array([round((low + high) / 200 / step) * 100 * step, step])
 
 
+def differ_in_scale(counts: Counts) -> bool:
+    """Whether a positive quartile is so small beside the upper one that their common step leaves it hardly a digit.
+    `counts`: of the first grid. Values that can be negative, such as changes, may well be near 0."""
+    cells = counts.cumsum().searchsorted(_ranks(counts)[:, 0])
+    if cells[0] <= _REACH:
+        return False
+    ends = _edges(np.zeros(2)).take(cells[cells > _REACH + 1], mode="clip")
+    return bool(len(ends) and 50 * ends[0] < ends[-1])
+
+
 def of(counts: Counts, grid: Floats, min_count: int, *, shows_count: bool) -> list[float]:
     """The three quartiles, with NaN for withheld ones, and the largest step to which one is rounded.
 

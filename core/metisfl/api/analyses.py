@@ -47,7 +47,7 @@ class ProblemReason(StrEnum):
     COARSE_TIMES = "CoarseTimes"
     """Rounding to multiples of timeStep makes many times equal."""
     COARSE_BINS = "CoarseBins"
-    """The values of a column lie on such different scales that the bins of trees merge many of them."""
+    """The values of a column lie on such different scales that the bins of trees or quartiles merge many of them."""
     COUNTS_WITHHELD = "CountsWithheld"
     """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"

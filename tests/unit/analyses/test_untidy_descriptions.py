@@ -116,3 +116,14 @@ def check_cell(cell, values, kind):
         margin = min(cell.quartile_step, 0.06 * (expected[2] - expected[0]))
         assert all(each is None or abs(each - exact) <= margin for each, exact in zip(found, expected, strict=True))
     return None not in (cell.count, cell.mean, *found)
+
+
+def test_a_median_that_is_small_beside_its_rounding_is_named():
+    frame, random = patients(), np.random.default_rng(0)
+    is_high = random.random(len(frame)) < 0.4
+    frame["load"] = np.where(is_high, random.lognormal(12, 1, len(frame)), random.uniform(20, 50, len(frame)))
+    frame["cost"], frame["change"] = frame["load"] * is_high, frame["age"] - frame["age"].median() + 0.01
+    names = ["load", "cost", "change", "dose"]
+    assert reasons(run(frame, type="Table", by="arm", columns=names, medians=names, restarts=True)) == {
+        "CoarseBins": ["load"]
+    }
