@@ -231,10 +231,11 @@ class Study:
         return result.message
 
     def work(self, now: datetime) -> Work | None:
-        if (decision := self.in_force) is None:
+        # Cleaning removes the key by which the controller knows the site, so it cannot be told either.
+        if self.received.cleaned or (decision := self.in_force) is None:
             return None
         if self.state(now) in UNDER_WAY:
-            return None if self.received.cleaned else Work.LEARN
+            return Work.LEARN
         return Work.TELL if self._is_untold and now < max(decision.at, self.offer.issued) + TELLING else None
 
     @property

@@ -98,7 +98,7 @@ def test_a_failed_study_that_is_offered_again_waits_for_the_steward(staged, told
     assert (stage.state(study), told) == (State.WAITING, ["failed", "waiting"])
 
 
-def test_declining_a_cleaned_study_is_told_to_the_coordinator(staged):
+def test_a_steward_reads_that_declining_a_cleaned_study_is_not_told(staged):
     stage = staged()
     stage.accept(study := stage.receive("one"))
     stage.complete.add(study.id)
@@ -107,9 +107,9 @@ def test_declining_a_cleaned_study_is_told_to_the_coordinator(staged):
     stage.command("clean")
     stage.send("one")
     stage.command("decline", "one")
-    assert "the coordinator has not been told" in stage.command("list")
     stage.settle()
-    assert stage.heard == {study.id: "Declined"}
+    assert "the coordinator has not been told" in stage.command("list")
+    assert stage.heard == {study.id: State.ENDED}
 
 
 def replaced_in_the_fourth_release(stage, decided, reached):
