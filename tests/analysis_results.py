@@ -33,6 +33,9 @@ def results():
     cells = [{"count": 30, "percent": 33.333}, {}]
     change = {"count": 90, "mean": -2.5, "deviation": 0.0123, "median": -3, "lowerQuartile": -4.5, "quartileStep": 0.1}
     chosen = [{"time": 100, "survival": 0.8, "atRisk": 70}, {"time": 250, "atRiskLeast": 40, "atRiskMost": 50}]
+    chosen[1] |= {"survivalLeast": 0.259, "survivalMost": 0.501}
+    halves = {"cells": [{"count": 50, "percent": 31.25}, {"count": 0, "percent": 0}], "standardisedDifference": 0.625}
+    constants = [{"count": 90, "mean": mean, "deviation": 0} for mean in (0.0625, 0.125)]
     median = {"median": 200, "medianStatus": "Reached", "medianLower": 150, "medianUpperStatus": "NotReached"}
     rounded = {"mean": 140.6, "deviation": 25.0, "rounded": True}
     return AnalysesDocument.model_validate(
@@ -55,6 +58,8 @@ def results():
                     {"column": "pulse", "kind": "Number", "cells": [rounded, {}], "total": {}},
                     {"column": ESCAPE, "kind": "Value", "value": FORMULA, "cells": cells, "total": {}},
                     {"column": ESCAPE, "kind": "Missing", "cells": cells, "total": {}},
+                    {"column": "smokes", "kind": "Value", "value": "yes", "total": {}, **halves},
+                    {"column": "dose", "kind": "Number", "cells": constants, "total": {}},
                 ],
             },
             "odds": {
@@ -91,7 +96,7 @@ def results():
                     curve("b", (300, 0.7), medianStatus="NotReached"),
                     curve("c", medianStatus="Withheld"),
                 ],
-                "labels": {"days": {"label": "Follow-up", "unit": "days"}},
+                "labels": {"days": {"label": "Follow-up", "unit": "days"}, "died": {"unit": f"{MARKUP}\u202e"}},
                 "times": [100, 250],
                 "medianStep": 10,
                 "logRank": {"chiSquare": 10.33, "degreesOfFreedom": 2, "p": 0.0057},

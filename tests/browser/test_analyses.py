@@ -70,7 +70,8 @@ def test_text_stays_text_and_readable(browser, report, screen):
         assert text.replace(" ", "") in forest
     assert f"{MARKUP} (n\xa0=\xa090)" in browser.text("article table")
     assert "-3 (-4.5 to –)" in browser.text("article table")
-    assert "≈140.6 (25)" in browser.text("article table")
+    assert all(each in browser.text("article table") for each in ("≈140.6 (25)", "50 (31.3)", "0.63", "0.063", "∞"))
+    assert "between 0.25 and 0.51, no CI" in browser.run("return document.body.textContent")
     assert browser.text("#calibration figcaption").startswith("Calibration error 0.0467")
     assert [browser.text(each) for each in ("#curves", "#rounds", "#models", "#reached")] == [""] * 4
     assert browser.complaints() == []
@@ -107,6 +108,7 @@ def test_a_downloaded_curve_says_what_is_merged_rounded_and_withheld(browser, re
     text = " ".join(ElementTree.parse(tmp_path / "curves.svg").getroot().itertext())
     for each in (
         "Follow-up (days)",
+        f"died ({MARKUP}\ufffd)",
         "Still at risk 90 70 40–50",
         "median 200 (95 % CI 150 to not reached)",
         "median withheld",

@@ -50,7 +50,10 @@ class Estimate:
         self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
         self._shown = self._shown_cells()
         by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
-        self._with_risk = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
+        # A chosen time without an estimate gets a narrower range at risk if its censored rows may be told.
+        by_priority += [cell for cell in chosen if self._remaining[cell] >= min_count]
+        self._with_lost = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
+        self._with_risk = self._with_lost & set(self._shown)
 
     def curve(self, name: str, *, is_rounded: bool) -> Curve:
         """`is_rounded`: some times were not at the end of their cell."""
@@ -107,13 +110,27 @@ class Estimate:
         found = self._at(cell) if cell in self._shown else {"time": self._edges[cell]}
         if self._shows_events and cell not in self._with_risk:
             gone = bounds_of(self._ended, self._shown, cell, self._min_count)
-            gone += bounds_of(self._lost, self._with_risk, cell, self._min_count)
+            gone += bounds_of(self._lost, self._with_lost, cell, self._min_count)
             found["at_risk_most"], found["at_risk_least"] = (self._rows - gone).tolist()
         elif not self._shows_events and cell in self._shown:
             # Only a few rows were censored, so the survival itself gives the number at risk but for these.
             most = int(self._rows * self._survival[cell] + 1e-6)
             found |= {"at_risk_most": most, "at_risk_least": max(most - self._min_count + 1, 0)}
+        if cell not in self._shown:
+            found |= self._survival_bounds(cell, found.get("at_risk_least", 0))
         return SurvivalAt(**found)
+
+    def _survival_bounds(self, cell: int, at_risk_least: int) -> dict[str, float]:
+        """What the shown numbers imply. Nothing if they leave open whether the time is after the longest one."""
+        before, after = [each for each in self._shown if each < cell], [each for each in self._shown if each > cell]
+        most, ended = (self._survival[before[-1]], self._ended[before[-1]]) if before else (1.0, 0)
+        if after:
+            return {"survival_least": self._survival[after[0]], "survival_most": most}
+        if not at_risk_least:
+            return {}
+        # At worst, all further events have happened, and only these rows were at risk beside them.
+        least = most * at_risk_least / (at_risk_least + self._ended[-1] - ended)
+        return {"survival_least": least, "survival_most": most}
 
     def _median(self, is_rounded: bool) -> dict[str, Any]:
         """The interval is that of Brookmeyer and Crowley: the times at which the curve's interval includes one half."""

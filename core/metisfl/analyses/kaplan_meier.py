@@ -144,16 +144,22 @@ class KaplanMeier(BuiltIn):
         """The cells from one round time to the next. Neither a generous max nor a few long times widen it."""
         if self.table.min_count == 1:
             return 1
-        span = min(len(self.edges) - 1, 4 * _cell_of_share(counts, 0.75))
+        span = min(len(self.edges) - 1, 4 * self._follow_up(counts, 0.75))
         return int(round_step(max(span / _ROUND_TIMES, 2)))
 
     def _chosen_cells(self, counts: Counts, stride: int) -> list[int]:
         """Those of the entry's `times`. By default, a few round times at which a tenth of the rows are left."""
         if self.spec.times is not None:
             return sorted({int(Decimal(time) / self.spec.step_of_time) for time in self.spec.times})
-        end = _cell_of_share(counts, 0.9)
+        end = self._follow_up(counts, 0.9)
         distance = stride * math.ceil(round_step(max(end / _DEFAULT_TIMES, 1)) / stride)
         return list(range(distance, end, distance))
+
+    def _follow_up(self, counts: Counts, share: float) -> int:
+        """The cells until this share of the rows have left, but at most twice those that nearly all events take."""
+        end, events = _cell_of_share(counts, share), counts[:, 1]
+        events = events[~self.small(events.sum(axis=1))]
+        return min(end, 2 * _cell_of_share(events, 0.95) or end)
 
 
 def _cell_of_share(counts: Counts, share: float) -> int:

@@ -197,6 +197,10 @@ class SurvivalAt(_Document):
     at_risk: int | None = None
     at_risk_least: int | None = Field(default=None, description="With atRiskMost, the bounds of a withheld atRisk")
     at_risk_most: int | None = None
+    survival_least: float | None = Field(
+        default=None, description="With survivalMost, the bounds of a withheld survival; not a confidence interval"
+    )
+    survival_most: float | None = None
 
 
 MedianStatus: TypeAlias = Literal["Reached", "NotReached", "Withheld"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
 
 from metisfl.api.analyses import (
     AnalysisResult,
@@ -125,8 +126,10 @@ def _baseline(result: TableResult) -> Iterator[str]:
 
 def _difference(line: Characteristic) -> str:
     if line.standardised_difference is None:
-        return _HIDDEN
-    return f"{'≈' * any(cell.rounded for cell in line.cells)}{line.standardised_difference:.2f}"
+        # If nothing is hidden, groups differ without variance, which is the largest imbalance.
+        known = [cell for cell in line.cells if cell.percent is not None or cell.deviation is not None]
+        return "∞" if known[1:] and all(cell in known or cell.count == 0 for cell in line.cells) else _HIDDEN
+    return "≈" * any(cell.rounded for cell in line.cells) + _fixed(line.standardised_difference, 2)
 
 
 def _quartiles(cell: Cell) -> str:
@@ -144,7 +147,7 @@ def _mean(cell: Cell) -> str:
 
 
 def _count(cell: Cell) -> str:
-    return _known(cell.count) + ("" if cell.count is None or cell.percent is None else f" ({cell.percent:.1f})")
+    return _known(cell.count) + ("" if cell.count is None or cell.percent is None else f" ({_fixed(cell.percent, 1)})")
 
 
 def _survival(result: SurvivalResult) -> Iterator[str]:
@@ -164,7 +167,7 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
     titles = [group, time, "survival (95 % CI)", "still at risk"]
     if chosen := [_survival_at(curve, each) for curve in result.curves for each in _chosen_and_last(curve)]:
         yield from _table(titles, chosen)
-        if any(row[2] == _HIDDEN or not row[3].isdigit() for row in chosen):
+        if any(not row[2][0].isdigit() or not row[3].isdigit() for row in chosen):
             yield f"{_HIDDEN} or a range: unknown, or would reveal a count below {result.min_count}"
         yield "the report and the CSV files have the curves"
         return
@@ -187,10 +190,13 @@ def _chosen_and_last(curve: Curve) -> list[CurvePoint | SurvivalAt]:
 
 
 def _survival_at(curve: Curve, at: CurvePoint | SurvivalAt) -> list[str]:
-    risk = _known(at.at_risk)
+    risk, survival = _known(at.at_risk), _interval(at.survival, at.lower, at.upper)
+    if isinstance(at, SurvivalAt) and at.survival_least is not None and at.survival_most is not None:
+        least, most = math.floor(100 * at.survival_least + 1e-9), math.ceil(100 * at.survival_most - 1e-9)
+        survival = f"between {least / 100:.2f} and {most / 100:.2f}, no CI"
     if isinstance(at, SurvivalAt) and at.at_risk_least is not None:
         risk = " to ".join(map(str, dict.fromkeys([at.at_risk_least, at.at_risk_most])))
-    return [curve.name, _known(at.time), _interval(at.survival, at.lower, at.upper), risk]
+    return [curve.name, _known(at.time), survival, risk]
 
 
 def _median(curve: Curve) -> str:
@@ -204,7 +210,7 @@ def _median(curve: Curve) -> str:
 def _test(test: LogRankTest) -> str:
     p = _p(test.p)
     relation = f"< {p[1:]}" if p.startswith("<") else f"= {p}"
-    return f"chi-square = {test.chi_square:.2f}, df = {test.degrees_of_freedom}, p {relation}"
+    return f"chi-square = {_fixed(test.chi_square, 2)}, df = {test.degrees_of_freedom}, p {relation}"
 
 
 def _trees(result: TreesResult) -> Iterator[str]:
@@ -213,7 +219,7 @@ def _trees(result: TreesResult) -> Iterator[str]:
     if result.metrics:
         yield "on the held-out rows: " + ", ".join(f"{name} {number(value)}" for name, value in result.metrics.items())
     features = sorted(result.importance.items(), key=lambda each: -each[1])
-    rows = [[_feature(result, name), f"{100 * share:.1f} %"] for name, share in features[:_MAX_FEATURES]]
+    rows = [[_feature(result, name), f"{_fixed(100 * share, 1)} %"] for name, share in features[:_MAX_FEATURES]]
     yield from _table(["feature", "share of the gain"], rows)
     if len(rows) < len(features):
         yield f"the {len(rows)} most important of {len(features)} features; the CSV file has all"
@@ -252,7 +258,15 @@ def _estimate(value: float | None) -> str:
         return _HIDDEN
     if abs(value) >= 1e6 or 0 < abs(value) < 1e-4:
         return f"{value:.1e}"
-    return f"{value:#.2g}" if 0 < abs(value) < 0.1 else f"{value:.{2 if abs(value) < 1000 else 0}f}"
+    if 0 < abs(value) < 0.1:
+        return f"{float(Context(prec=2, rounding=ROUND_HALF_UP).create_decimal(value)):#.2g}"
+    return _fixed(value, 2 if abs(value) < 1000 else 0)
+
+
+def _fixed(value: float, decimals: int) -> str:
+    """A half is rounded away from 0, as on the web page and in spreadsheets: 50 of 160 are 31.3 %."""
+    with localcontext(rounding=ROUND_HALF_UP):
+        return f"{Decimal(value):.{decimals}f}"
 
 
 def _interval(value: float | None, lower: float | None, upper: float | None) -> str:
@@ -262,7 +276,7 @@ def _interval(value: float | None, lower: float | None, upper: float | None) -> 
     if value is not None and lower is not None and upper is not None and abs(value) >= 0.1 and 0 < upper - lower < 0.02:
         # The ratio for a small unit would be 1.00 (1.00 to 1.00).
         decimals = min(math.ceil(-math.log10((upper - lower) / 2)), _MAX_DECIMALS)
-        texts = [f"{each:.{decimals}f}" for each in (value, lower, upper)]
+        texts = [_fixed(each, decimals) for each in (value, lower, upper)]
     return "{} ({} to {})".format(*texts)
 
 
@@ -270,7 +284,7 @@ def _p(p: float | None) -> str:
     """With three decimals below 0.1, so that 0.046 and 0.054 differ."""
     if p is None:
         return ""
-    return "<0.001" if p < 0.001 else f"{p:.{3 if p < 0.1 else 2}f}"
+    return "<0.001" if p < 0.001 else _fixed(p, 3 if p < 0.1 else 2)
 
 
 def _table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:

@@ -119,6 +119,25 @@ def test_neither_a_generous_max_nor_a_few_long_times_make_medians_coarse():
         assert 0 <= curve.median - KaplanMeierFitter().fit(rows.time, rows.died).median_survival_time_ < 2
 
 
+def test_rows_that_are_censored_at_a_far_time_do_not_set_the_times():
+    frame = pd.DataFrame({"time": [*range(1, 91)] * 4 + [1100] * 180}).eval("died = 1.0 * (time < 1100)")
+    result = run(frame, **CURVES | {"by": None})
+    assert (result.times[0], result.median_step, result.curves[0].median) == (50, 5, 70)
+
+
+def test_a_time_before_the_last_few_events_has_bounds():
+    """Six events follow it, and the last is that of the longest time."""
+    frame = pd.DataFrame({"time": np.arange(1, 201) * 5.0, "died": 1.0 * (np.arange(1, 201) % 10 == 0)})
+    frame.loc[:99, "died"] = 1
+    (curve,) = run(frame, **CURVES | {"by": None}, times=["700"]).curves
+    (at,), last = curve.at_times, curve.points[-1]
+    exact = KaplanMeierFitter().fit(frame.time, frame.died).predict(700)
+    assert (at.survival, at.at_risk, at.survival_most) == (None, None, last.survival)
+    assert 0.75 * exact < at.survival_least < exact < at.survival_most
+    assert 50 <= at.at_risk_least <= 60 <= at.at_risk_most
+    assert at.at_risk_most - at.at_risk_least >= 10
+
+
 @pytest.mark.parametrize("long_times", [2, 200])
 def test_long_times_do_not_hide_that_most_events_share_a_step(long_times):
     frame = patients().eval("time = time / 365.25")

@@ -64,6 +64,8 @@ def check_curve(curve, rows, step):
         assert each.lower is None or [each.lower, each.upper] == pytest.approx(interval)
         assert each.at_risk in (None, (rows.time > each.time).sum())
     for each in curve.at_times:
+        survival = expected.loc[: each.time].iloc[-1, 0]
+        assert each.survival_least is None or each.survival_least - 1e-12 <= survival <= each.survival_most + 1e-12
         assert each.at_risk_least is None or each.at_risk_least <= (rows.time > each.time).sum() <= each.at_risk_most
     lower, upper = median_survival_times(fit.confidence_interval_).iloc[0]
     assert curve.median_lower is None or 0 <= lower - curve.median_lower <= step

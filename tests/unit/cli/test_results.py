@@ -50,7 +50,9 @@ def test_the_tables_are_printed_as_a_paper_has_them(run):
         "b 90 11 not reached",
         "c 90 0 withheld",
         "medians are rounded up, and their intervals outwards, by at most 10",
-        f"{MARKUP} 250 - 40 to 50",
+        f"{MARKUP} 250 between 0.25 and 0.51, no CI 40 to 50",
+        "yes 50 (31.3) 0 (0.0) - 0.63",
+        "dose, mean (SD) 0.063 (0.00) 0.13 (0.00) - ∞",
         f"{MARKUP} 400 0.25 (0.15 to 0.30) 40",
         "on the held-out rows: auc 0.884",
         "+total: -3",
@@ -97,7 +99,11 @@ def test_files_have_all_digits_and_the_problems(run):
             "curves_times.csv",
         ),
         *("curves.csv", "curves_groups.csv", "curves_tests.csv", "risk.csv", "risk_metrics.csv", "risk.xgboost.json"),
+        *(f"{name}_summary.csv" for name in results().root if name != "mine"),
     }
+    summary = pd.read_csv(written["odds_summary.csv"])
+    assert summary[["outcome", "ratioName", "rows", "events"]].to_numpy().tolist() == [["ill", "Odds ratio", 180, 66]]
+    assert {"eventValue", "eventReference", "sites"} < set(summary)
     odds = pd.read_csv(written["odds.csv"])
     terms = results().root["odds"].terms
     expected = [term.estimate for term in terms if term.estimate is not None]

@@ -38,7 +38,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
     return {
         f"{name}_{part}" if part else name: rows
         for name, result in results.items()
-        for part, rows in (*_parts(result), ("problems", _problems(result)))
+        for part, rows in (*_parts(result), ("summary", _summary(result)), ("problems", _problems(result)))
         if rows
     }
 
@@ -89,6 +89,14 @@ def _groups(result: SurvivalResult) -> Iterable[dict[str, Any]]:
 
 def _label(result: RegressionResult | TableResult | SurvivalResult, column: str | None) -> dict[str, Any]:
     return _fields(result.labels.get(column or "", ColumnLabel()))
+
+
+def _summary(result: AnalysisResult) -> Rows:
+    """What the heading of a printed result says, such as the value that is the event, and the rows and sites."""
+    if not isinstance(result, RegressionResult | TableResult | SurvivalResult | TreesResult):
+        return []
+    parts = {"log_rank", "stratified_log_rank", "model"}
+    return [{name: value for name, value in _fields(result, *parts).items() if not isinstance(value, list | dict)}]
 
 
 def _problems(result: AnalysisResult) -> Rows:

@@ -5,7 +5,7 @@ import { columnTitle, countsText, estimateText, intervalText, knownText, pText }
 import { drawForest, effectsOf } from "./forest.js";
 import { decimals, number, plural, sentence } from "./format.js";
 import { plotFigure } from "./plot.js";
-import { drawSurvival, logRankTexts, riskText, survivalCaption } from "./survival.js";
+import { curveLabel, drawSurvival, logRankTexts, riskText, survivalCaption } from "./survival.js";
 import { Table } from "./table.js";
 
 const MAX_FEATURES = 20;
@@ -73,8 +73,12 @@ function baselineView(result, name) {
   return [description, table, notes ? element("p", { class: "soft" }, notes) : undefined];
 }
 
-const differenceText = ({ standardisedDifference, cells }) =>
-  (standardisedDifference === undefined ? "–" : `${cells.some(({ rounded }) => rounded) ? "≈" : ""}${standardisedDifference.toFixed(2)}`);
+function differenceText({ standardisedDifference, cells }) {
+  if (standardisedDifference !== undefined) return `${cells.some(({ rounded }) => rounded) ? "≈" : ""}${standardisedDifference.toFixed(2)}`;
+  // If nothing is hidden, groups differ without variance, which is the largest imbalance.
+  const known = cells.filter(({ percent, deviation }) => (percent ?? deviation) !== undefined);
+  return known.length > 1 && cells.every((cell) => known.includes(cell) || cell.count === 0) ? "∞" : "–";
+}
 
 const quartilesText = ({ median, lowerQuartile, upperQuartile, quartileStep }) =>
   (quartileStep === undefined ? "–" : `${knownText(median)} (${knownText(lowerQuartile)} to ${knownText(upperQuartile)})`);
@@ -111,11 +115,11 @@ function survivalView(result, name) {
   const { event, by, rows, sites, curves } = result, group = by === undefined ? "group" : columnTitle(result, by);
   const description = describeResult(`Kaplan-Meier estimate; event ${eventTitle(result, event)}${by === undefined ? "" : `; by ${group}`}`, { row: rows, site: sites });
   const [points, chosen] = ["points", "atTimes"].map((field) => curves.flatMap((curve) => (curve[field] ?? []).map((each) => ({ ...each, group: curve.name }))));
-  if (!points.length) return [description, ...logRankTexts(result).map((text) => element("p", {}, text))];
+  if (!points.length) return [description, ...[...curves.map((curve) => curveLabel(result, curve)), ...logRankTexts(result)].map((text) => element("p", {}, text))];
   const table = (label, items, ...others) => resultTable(`${name}: ${label}`, [
     [group, (item) => item.group],
     [columnTitle(result, result.time), ({ time }) => number(time, 6)],
-    ["survival (95 % CI)", ({ survival, lower, upper }) => intervalText(survival, lower, upper)],
+    ["survival (95 % CI)", survivalText],
     ...others,
     ["still at risk", riskText],
   ], items);
@@ -126,6 +130,13 @@ function survivalView(result, name) {
     chosen.length ? table("chosen times", chosen) : undefined,
     asDetails("All steps as a table", table("steps", points, ["events", ({ events }) => events ?? "–"])),
   ];
+}
+
+/** Bounds are rounded outwards. */
+function survivalText({ survival, lower, upper, survivalLeast, survivalMost }) {
+  if (survivalLeast === undefined) return intervalText(survival, lower, upper);
+  const [least, most] = [Math.floor(100 * survivalLeast + 1e-9), Math.ceil(100 * survivalMost - 1e-9)].map((percent) => (percent / 100).toFixed(2));
+  return `between ${least} and ${most}, no CI`;
 }
 
 function treesView(result) {

@@ -37,8 +37,8 @@ function plotFile(label, draw, notes) {
   return new XMLSerializer().serializeToString(svg);
 }
 
-/** XML allows no control characters. */
-const printable = (text) => text.replace(/[\p{Cc}\p{Cs}\ufffe\uffff]/gu, "\ufffd");
+/** XML allows no control characters. A mark that overrides the direction of writing would reverse the numbers after it. */
+const printable = (text) => text.replace(/[\p{Cc}\p{Cs}\u202a-\u202e\u2066-\u2069\ufffe\uffff]/gu, "\ufffd");
 
 export function plotText(text, x, y, { anchor, bold, ...attributes } = {}) {
   return svgElement("text", { x, y, fill: "currentColor", "text-anchor": anchor, "font-weight": bold ? "bold" : undefined, ...attributes }, printable(text));

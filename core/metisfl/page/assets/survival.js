@@ -110,7 +110,7 @@ function medianText({ median, medianStatus, medianLower, medianUpper, medianUppe
   return `median ${WITHOUT_TIME[medianStatus] ?? knownText(median)}${interval}`;
 }
 
-function curveLabel(result, curve) {
+export function curveLabel(result, curve) {
   const facts = [countsText({ row: curve.rows, event: curve.events }), medianText(curve), !curve.points.length && "no point can be shown"];
   return `${result.by === undefined ? "" : `${columnTitle(result, result.by)} = `}${curve.name}: ${facts.filter(Boolean).join(", ")}`;
 }
