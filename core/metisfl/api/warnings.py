@@ -187,7 +187,7 @@ class WarningReason(StrEnum):
     # Learners: scripts
 
     SCRIPT_RESTARTED = "ScriptRestarted"
-    """A script was started again, so its optimiser and schedule begin anew, because it does not keep them."""
+    """A script was started again, and does not continue exactly, for example because it keeps no optimiser."""
     SCRIPT_HANGS = "ScriptHangs"
     """A script did not finish a cancelled task within parameter cancelSeconds, and was stopped."""
     SCRIPT_SETTINGS_IGNORED = "ScriptSettingsIgnored"
@@ -244,7 +244,7 @@ class WarningReason(StrEnum):
     EVALUATED_IN_TRAINING_MODE = "EvaluatedInTrainingMode"
     """JAX: the held-out loss comes from the training's loss function, with its dropout or batch statistics."""
     GLOBAL_MODEL_IGNORED = "GlobalModelIgnored"
-    """A solver of scikit-learn ignores the global model, or a PyTorch module has other values after loading it."""
+    """A solver of scikit-learn ignores the global model, or a PyTorch module uses other values after loading it."""
     CLASSES_BALANCED_LOCALLY = "ClassesBalancedLocally"
     """scikit-learn: class_weight='balanced' balances only the classes that a site has, and the site lacks some."""
     SITE_DIFFERENCES_IGNORED = "SiteDifferencesIgnored"

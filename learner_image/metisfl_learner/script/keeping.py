@@ -108,6 +108,11 @@ class Kept:
                 part.set(state["random"][source])
 
 
+def generators_of(loader: Any) -> list[Any]:
+    """The generators that a DataLoader uses instead of the global one, or None in their place."""
+    return [getattr(each, "generator", None) for each in (loader, getattr(loader, "sampler", None))]
+
+
 def _part_of(kept: Any) -> _Part:
     if isinstance(kept, np.random.Generator):
         return _Part(lambda: kept.bit_generator.state, partial(setattr, kept.bit_generator, "state"))

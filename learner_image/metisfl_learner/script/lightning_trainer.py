@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import importlib
+import shutil
 from collections.abc import Sized
 from typing import Any
 
 from metisfl_learner.adapters.torch.step_sizes import step_sizes
 from metisfl_learner.script.exchange import Exchange
-from metisfl_learner.script.keeping import Kept
+from metisfl_learner.script.hooks import run_early
+from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, refusals
 
 _REFUSED_CALLBACKS = {
@@ -37,6 +39,8 @@ class _Rounds:
         self._steps_left: int | None = None
         """In the current round; None if that ends with an epoch."""
         self._global_step = 0
+        self._position: dict[str, Any] = {}
+        """Lightning's counters at the end of the last round. They are kept, and only applied after a restart."""
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
         with refusals(self._exchange):
@@ -45,11 +49,14 @@ class _Rounds:
             examples, held_out = _examples(loader, "training"), _held_out(trainer)
         size, smallest = step_sizes(loader, examples, trainer.num_training_batches, trainer.accumulate_grad_batches)
         schedulers = [each.scheduler for each in trainer.lr_scheduler_configs]
-        objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin]
+        objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin, self._position, *generators_of(loader)]
+        objects += [each for each in trainer.callbacks if _has_own_state(each)]
         kept = Kept(objects, self._exchange.read_settings()) if self._keep else None
         self._loop = Loop(self._exchange, (lambda: _evaluate(trainer)) if held_out else None, kept)
         self._epochs = self._loop.run(module, self._send, examples, held_out, size, smallest)
         self._advance(trainer)
+        if self._position and not self._ended:
+            self._continue(trainer)
         # Other callbacks may still change the weights at the end of a round. Checkpoints get the global model.
         checkpoints = trainer.checkpoint_callbacks
         others = [each for each in trainer.callbacks if each is not self and each not in checkpoints]
@@ -62,26 +69,59 @@ class _Rounds:
         self._steps_left -= trainer.global_step > self._global_step
         self._global_step = trainer.global_step
         if not self._steps_left:
-            _run_early(module, "on_train_batch_end", *arguments)
+            run_early(module, "on_train_batch_end", *arguments)
+            self._note_position(trainer)
             self._advance(trainer)
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         if self._ended:
-            _run_early(module, "on_train_epoch_end")
+            run_early(module, "on_train_epoch_end")
             self._loop.load_published_again()
         # This hook also runs if max_steps or max_time have cut the epoch short.
         elif self._steps_left is None and trainer.is_last_batch:
-            _run_early(module, "on_train_epoch_end")
+            run_early(module, "on_train_epoch_end")
+            if not trainer.fit_loop.restarting:  # ReduceLROnPlateau gets this epoch's metric before it is saved.
+                run_early(trainer.fit_loop.epoch_loop, "update_lr_schedulers", "epoch", True)
+            self._note_position(trainer)
             self._advance(trainer)
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
         if not self._ended:
+            if (states := self._exchange.read_settings().states) and not trainer.should_stop:
+                # The restarted script would otherwise continue at its last epoch again.
+                shutil.rmtree(states, ignore_errors=True)
             with refusals(self._exchange):
                 raise ValueError(
                     f"the Lightning trainer stopped at step {trainer.global_step}, before the federation ended; raise "
                     "its max_epochs and max_steps, so that all rounds fit"
                 )
         self._loop.load_published_again()
+
+    def _note_position(self, trainer: Any) -> None:
+        self._position.update(
+            epochs=trainer.current_epoch + bool(trainer.is_last_batch),
+            counters=[each.state_dict() for each in _counters(trainer)],
+            epoch_ended=self._steps_left is None,
+        )
+
+    def _continue(self, trainer: Any) -> None:
+        """After a restart. In any epoch but the first, Lightning also shuffles with the restored random numbers."""
+        if trainer.ckpt_path:
+            self._loop.warn_of_inexact_restart("Lightning counts epochs and steps from those in ckpt_path")
+            return
+        epochs = trainer.fit_loop.epoch_progress
+        for tracker in (epochs.total, epochs.current):
+            tracker.load_state_dict(dict.fromkeys(tracker.state_dict(), self._position["epochs"]))
+        for counter, saved in zip(_counters(trainer), self._position["counters"], strict=True):
+            counter.load_state_dict(saved)
+        self._global_step = trainer.global_step
+        if not self._position["epoch_ended"]:
+            self._loop.warn_of_inexact_restart(
+                "Lightning cannot continue within an epoch, so the order of the data and random numbers differ, and "
+                "ReduceLROnPlateau may lack a metric; to avoid that, set training.epochs instead of training.steps"
+            )
+        elif getattr(trainer.train_dataloader, "persistent_workers", False):
+            self._loop.warn_of_inexact_restart("random numbers differ, because the loader has persistent workers")
 
     def _advance(self, trainer: Any) -> None:
         if (epoch := next(self._epochs, None)) is None:
@@ -91,12 +131,16 @@ class _Rounds:
             self._steps_left, self._global_step = epoch.steps or None, trainer.global_step
 
 
-def _run_early(module: Any, hook: str, *arguments: Any) -> None:
-    """Run the module's hook now, and skip the call that Lightning makes after all callbacks. What the hook does to the
-    weights, such as clipping them or updating their moving average, belongs to the round that ends."""
-    getattr(module, hook)(*arguments)
-    own = vars(module).get(hook)
-    setattr(module, hook, lambda *_: setattr(module, hook, own) if own else delattr(module, hook))
+def _counters(trainer: Any) -> list[Any]:
+    """Those of batches and of optimiser steps."""
+    loop = trainer.fit_loop.epoch_loop
+    steps = [loop.automatic_optimization.optim_progress, loop.manual_optimization.optim_step_progress]
+    return [loop.batch_progress, *steps]
+
+
+def _has_own_state(callback: Any) -> bool:
+    """Whether it has a `state_dict` other than those of Lightning's callbacks, such as timers and checkpoints."""
+    return not callback.state_dict.__module__.startswith(("lightning.", "pytorch_lightning."))
 
 
 def _evaluate(trainer: Any) -> dict[str, Any]:

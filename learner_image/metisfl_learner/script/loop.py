@@ -149,6 +149,12 @@ class Loop:
         assert self._model is not None
         self._load(self._model, Tensors.GLOBAL)
 
+    def warn_of_inexact_restart(self, difference: str) -> None:
+        """For a trainer that continues with its kept state, but not exactly as if it had never stopped."""
+        assert self._model is not None
+        self._model.warnings["ScriptRestarted"] = f"the script was started again with its kept state, but {difference}"
+        self._send_warnings(self._model)
+
     def _serve(self, model: Model) -> Iterator[Epoch]:
         for number in count(1):
             request = self._receive(number, model)
@@ -194,8 +200,7 @@ class Loop:
             if request["frozen"]:
                 self._load(model, Tensors.GLOBAL_FROZEN)
             self._load(model, Tensors.GLOBAL)
-        if model.warnings:
-            self._exchange.write(warnings_name(self._rank), model.warnings)
+        self._send_warnings(model)
         return request
 
     def _train(self, number: int, model: Model, request: Message) -> Iterator[Epoch]:
@@ -214,6 +219,7 @@ class Loop:
             self._send(Tensors.TRAINED, model, model.sent)
         if self._kept is not None:
             self._kept.save(request["save"])
+        self._send_warnings(model)
         report = {"steps": shared.steps or steps, "metrics": shared.metrics, "read": sorted(shared.read)}
         self._reply(number, {**report, "digest": digest})
 
@@ -227,6 +233,10 @@ class Loop:
             self._exchange.write_each(kind, specs, arrays)
         elif model.sharded:
             deque(arrays, maxlen=0)  # Gathering a tensor takes all ranks.
+
+    def _send_warnings(self, model: Model) -> None:
+        if model.warnings:
+            self._exchange.write(warnings_name(self._rank), model.warnings)
 
     def _reply(self, number: int, reply: Message) -> None:
         self._exchange.write(reply_name(number, self._rank), reply)

@@ -7,11 +7,12 @@ from collections.abc import Sized
 from pathlib import Path
 from typing import Any
 
-from transformers import TrainerCallback
+from transformers import DefaultFlowCallback, TrainerCallback, TrainerControl
 
 from metisfl_learner.adapters.torch.step_sizes import step_sizes
 from metisfl_learner.script.exchange import Exchange, Settings
-from metisfl_learner.script.keeping import Kept
+from metisfl_learner.script.hooks import run_early
+from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, refusals
 
 _NOT_METRICS = ("runtime", "per_second", "preparation_time", "num_tokens")
@@ -44,13 +45,20 @@ class Rounds(TrainerCallback):
             most = args.train_batch_size * args.world_size * accumulated
             size, smallest = min(size, most), min(smallest, most)
         self._epoch_steps = -(-len(loader) // accumulated)
-        kept = _KeptTrainer(trainer, self._settings) if self._keeps else None
+        kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
         self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept)
         self._epochs = self._loop.run(trainer.model, self._send, examples, held_out, size, smallest)
         self._advance(state, control)
+        if kept and self._settings.current_state and state.global_step and self._last_step is not None:
+            self._continue(args, state, loader)
+        # Other callbacks may still change the weights at the end of a round.
+        handler = trainer.callback_handler
+        handler.callbacks = [*(each for each in handler.callbacks if each is not self), self]
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if state.global_step == self._last_step:
+            if state.epoch % 1 == 0:
+                run_early(self._trainer.callback_handler, "on_epoch_end", args, state, control)
             self._advance(state, control)
 
     def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -61,6 +69,27 @@ class Rounds(TrainerCallback):
                     "stopping, and set termination.targetMetric instead"
                 )
         self._loop.load_published_again()
+
+    def _continue(self, args: Any, state: Any, loader: Any) -> None:
+        """After a restart. The state was saved before the Trainer's own evaluation of that step, which draws random
+        numbers and gives ReduceLROnPlateau its metric. So it is made up for, once the random numbers are restored."""
+        trainer, flow, due = self._trainer, DefaultFlowCallback(), TrainerControl()
+        within_epoch = state.global_step % self._epoch_steps
+        flow.on_step_end(args, state, due)
+        if not within_epoch:
+            flow.on_epoch_end(args, state, due)
+        load = trainer._load_rng_state
+
+        def load_and_evaluate(folder: str) -> None:
+            load(folder)
+            trainer._evaluate(None, None)
+
+        if due.should_evaluate:
+            trainer._load_rng_state = load_and_evaluate
+        if within_epoch or getattr(loader, "persistent_workers", False):
+            self._loop.warn_of_inexact_restart(
+                "within an epoch or with persistent workers, so random numbers differ if loading the data draws any"
+            )
 
     def _advance(self, state: Any, control: Any) -> None:
         # Evaluating resets these flags, which would lose this step's log line and checkpoint.
@@ -96,8 +125,9 @@ class _KeptTrainer(Kept):
 
     rewinds = False
 
-    def __init__(self, trainer: Any, settings: Settings) -> None:
-        super().__init__([trainer.optimizer, trainer.lr_scheduler, trainer.accelerator.scaler], settings)
+    def __init__(self, trainer: Any, loader: Any, settings: Settings) -> None:
+        objects = [trainer.optimizer, trainer.lr_scheduler, trainer.accelerator.scaler, *generators_of(loader)]
+        super().__init__(objects, settings)
         self._trainer = trainer
 
     def save(self, name: str) -> None:

@@ -13,6 +13,7 @@ from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoi
 from torch.distributed.fsdp import fully_shard
 
 from metisfl_learner import script
+from metisfl_learner.adapters.torch.shards import has_stale_shard
 
 torch.distributed.init_process_group("gloo")
 rank, model, place = torch.distributed.get_rank(), build(), script.context()
@@ -34,4 +35,7 @@ for epoch in script.rounds(model, examples=len(x), test_examples=len(x), evaluat
         os.kill(os.getpid(), signal.SIGKILL)
     one_epoch(model, optimizer, x[BATCH:], y[BATCH:], rank, 2)
 torch.save({name: each.full_tensor() for name, each in model.state_dict().items()}, place.state_dir / f"rank-{rank}.pt")
+# This happens to tied embeddings with uneven shards in Transformers 5.27.
+model[0].weight._local_tensor = model[0].weight._local_tensor.clone()
+assert has_stale_shard(model)
 torch.distributed.destroy_process_group()

@@ -11,10 +11,12 @@ from metisfl_learner import script
 
 folder = script.context().state_dir or Path("alone")
 settings = {"max_steps": 6, "per_device_train_batch_size": 2, "learning_rate": 0.002, "warmup_steps": 2}
+settings |= {"train_sampling_strategy": "sequential", "adam_epsilon": 1e-4}
 arguments = TrainingArguments(str(folder), use_cpu=True, report_to="none", save_strategy="no", **settings)
 model = AutoModelForCausalLM.from_pretrained(sys.argv[1], distributed_config=DistributedConfig(fsdp_size=2))
-rows = [{"input_ids": ids, "labels": ids} for ids in torch.randint(50, (16, 6), generator=torch.manual_seed(0))]
-trainer = Trainer(model, arguments, train_dataset=rows[:12], eval_dataset=rows[12:])
+site = script.context().partition.index
+rows = [{"input_ids": ids, "labels": ids} for ids in torch.load(f"{sys.argv[1]}/site-{site}.pt")]
+trainer = Trainer(model, arguments, train_dataset=rows, eval_dataset=rows[:4])
 script.federate(trainer)
 trainer.train()
 torch.save(

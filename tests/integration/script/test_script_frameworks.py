@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import itertools
 import json
 import os
 import subprocess
@@ -81,20 +83,42 @@ def test_a_trainer_continues_its_optimiser_schedule_and_order(tmp_path):
     assert (site / "rates.json").read_text() == (tmp_path / "alone/rates.json").read_text()
 
 
-def test_a_trainer_with_fsdp2_equals_its_run_alone(tmp_path):
+def test_three_trainers_with_fsdp2_fine_tune_a_language_model_as_one_process_does(tmp_path):
     torch, transformers = pytest.importorskip("torch"), pytest.importorskip("transformers")
     from safetensors.torch import load_file
 
+    torch.manual_seed(0)
     size = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 2, "num_attention_heads": 2}
-    model = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=51, tie_word_embeddings=True, **size))
-    model.save_pretrained(tmp_path / "base")
-    arguments = [*TWO_RANKS, str(HERE / "fsdp_trainer_script.py"), "base"]
-    (site,) = federate(tmp_path, ["torchrun", *arguments], 1, training={"steps": 2})
-    python(tmp_path, "-m", "torch.distributed.run", *arguments)
+    base = transformers.LlamaForCausalLM(transformers.LlamaConfig(vocab_size=52, tie_word_embeddings=True, **size))
+    base.save_pretrained(tmp_path / "base")
+    texts = [torch.randint(50, (count, 6)) for count in (8, 12, 20)]
+    for site, ids in enumerate(texts):
+        torch.save(ids, tmp_path / f"base/site-{site}.pt")
+    command = ["torchrun", *TWO_RANKS, str(HERE / "fsdp_trainer_script.py"), "base"]
+    sites = federate(tmp_path, command, 3, training={"steps": 2})
+
+    models, expected = [copy.deepcopy(base).double() for _ in texts], base.state_dict()
+    optimizers = [torch.optim.AdamW(model.parameters(), eps=1e-4, weight_decay=0) for model in models]
+    batches = [itertools.cycle(ids.split(4)) for ids in texts]
+    for rates in ((0, 0.001), (0.002, 0.0015), (0.001, 0.0005)):
+        for model, optimizer, own in zip(models, optimizers, batches, strict=True):
+            model.load_state_dict(expected)
+            for rate, ids in zip(rates, own, strict=False):
+                optimizer.param_groups[0]["lr"] = rate
+                optimizer.zero_grad()
+                model(ids, labels=ids).loss.backward()
+                torch.nn.utils.clip_grad_norm_(model.parameters(), 1)
+                optimizer.step()
+        shares = [(model.state_dict(), len(ids) / 40) for model, ids in zip(models, texts, strict=True)]
+        expected = {name: sum(share * state[name] for state, share in shares) for name in expected}
     published = load_file(tmp_path / "out/model.safetensors")
-    assert not any(torch.equal(published[name], each) for name, each in model.state_dict().items())
-    torch.testing.assert_close(dict(torch.load(site / "1.pt")), published, atol=0, rtol=0)
-    torch.testing.assert_close(dict(torch.load(tmp_path / "alone/0.pt")), published, atol=1e-6, rtol=0)
+    print("largest difference", max(float((published[name] - expected[name]).abs().max()) for name in expected))
+    assert not any(torch.equal(published[name], each) for name, each in base.state_dict().items())
+    torch.testing.assert_close(published, expected, atol=1e-6, rtol=0, check_dtype=False)
+    saved = [site / f"{rank}.pt" for site in sites for rank in (0, 1)]
+    assert len(saved) == 6
+    for file in saved:
+        torch.testing.assert_close(dict(torch.load(file)), published, atol=0, rtol=0)
 
 
 def test_trl_has_the_learning_rates_of_its_run_alone_and_saves_the_published_adapter(tmp_path):

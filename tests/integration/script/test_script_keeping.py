@@ -32,7 +32,7 @@ class Crash:
             raise RuntimeError("out of memory")
 
 
-def federate(folder, main, *, repeat=None, **settings):
+def federate(folder, main, *, repeat=None, inexact=False, **settings):
     """Three rounds of one site. `repeat`: a round whose result is lost together with the learner's process."""
     warnings = set()
 
@@ -56,7 +56,7 @@ def federate(folder, main, *, repeat=None, **settings):
         save_file({**weights, **learner.frozen_weights()}, folder / "published")
         learner.publish(folder / "published")
         ScriptLearner.finish()
-    assert not warnings | set(learner.context.warnings.messages)
+    assert warnings | set(learner.context.warnings.messages) == ({"ScriptRestarted"} if inexact else set())
     assert len(list(folder.glob("script-states/*"))) == 3
     return metrics
 
@@ -112,7 +112,7 @@ def test_a_diverged_round_has_no_effect_and_another_optimiser_is_refused(tmp_pat
             start(context(tmp_path), lambda: main(0.1))
 
 
-def with_trainer(results, crash, folder, max_steps=9):
+def with_trainer(results, crash, folder, max_steps=9, change=None, **options):
     from transformers import Trainer, TrainerCallback, TrainingArguments
 
     class Model(torch.nn.Module):
@@ -126,10 +126,13 @@ def with_trainer(results, crash, folder, max_steps=9):
     model = Model()
     rows = [{"x": x, "labels": x.sum()} for x in torch.randn(14, 4)]
     settings = {"max_steps": max_steps, "per_device_train_batch_size": 2, "learning_rate": 0.1, "warmup_steps": 2}
-    arguments = TrainingArguments(str(folder), use_cpu=True, report_to="none", save_steps=1, **settings)
+    arguments = TrainingArguments(str(folder), use_cpu=True, report_to="none", save_steps=1, **settings | options)
     trainer = Trainer(model, arguments, train_dataset=rows[:12], eval_dataset=rows[12:])
     trainer.add_callback(type("Crashing", (TrainerCallback,), {"on_step_begin": staticmethod(crash)}))
     script.federate(trainer)
+    if change:
+        hooks = dict.fromkeys(("on_step_end", "on_epoch_end"), lambda *_, **__: change(model))
+        trainer.add_callback(type("Late", (TrainerCallback,), hooks))
     # The script's own checkpoint is from the middle of the round.
     trainer.train(resume_from_checkpoint=any(folder.glob("checkpoint-*")))
     results.append(model.state_dict())
@@ -140,8 +143,34 @@ def test_a_trainer(tmp_path, crash_at, repeat):
     pytest.importorskip("transformers")
     results, crash = [], Crash(crash_at)
     with_trainer(results, Crash(), tmp_path / "alone")
-    federate(tmp_path, lambda: with_trainer(results, crash, tmp_path / "own"), repeat=repeat, steps=3)
+    federate(
+        tmp_path, lambda: with_trainer(results, crash, tmp_path / "own"), repeat=repeat, steps=3, inexact=crash_at == 6
+    )
     assert crash.calls > 9
+    torch.testing.assert_close(*results, atol=0, rtol=0)
+
+
+def shrink(module, *_):
+    module.layers[0].weight.data *= 0.9
+
+
+@pytest.mark.parametrize(("strategy", "crash_at"), [("steps", 8), ("epoch", 8), ("epoch", 14)])
+def test_a_trainer_that_evaluates_for_its_schedule_and_has_a_later_callback(tmp_path, strategy, crash_at):
+    pytest.importorskip("transformers")
+    options = {
+        "eval_strategy": strategy,
+        "eval_steps": 1,
+        "metric_for_best_model": "loss",
+        "change": shrink,
+        "max_steps": 18,
+    }
+    # Each evaluation but the first halves the learning rate.
+    halving = {"patience": 0, "factor": 0.5, "threshold": 1e9, "threshold_mode": "abs"}
+    options |= {"lr_scheduler_type": "reduce_lr_on_plateau", "lr_scheduler_kwargs": halving}
+    results, crash = [], Crash(crash_at)
+    with_trainer(results, Crash(), tmp_path / "alone", **options)
+    federate(tmp_path, lambda: with_trainer(results, crash, tmp_path / "own", **options))
+    assert crash.calls > 18
     torch.testing.assert_close(*results, atol=0, rtol=0)
 
 
@@ -158,7 +187,7 @@ def test_a_trainer_whose_schedule_is_used_up_begins_anew(tmp_path):
     assert "ScriptRestarted" in learner.context.warnings.messages
 
 
-def with_lightning(results, crash, max_epochs=3, callbacks=(), hooks=None, **settings):
+def with_lightning(results, crash, max_epochs=3, callbacks=(), hooks=None, loader=None, **settings):
     import lightning
 
     class Model(lightning.LightningModule):
@@ -189,7 +218,7 @@ def with_lightning(results, crash, max_epochs=3, callbacks=(), hooks=None, **set
     }
     trainer = lightning.Trainer(max_epochs=max_epochs, accelerator="cpu", callbacks=list(callbacks), **quiet | settings)
     script.federate(trainer)
-    trainer.fit(model, data, data)
+    trainer.fit(model, torch.utils.data.DataLoader(data.dataset, batch_size=2, **loader or {}), data)
     results.append((model.state_dict(), float((model.layers(data.dataset) - 1).square().mean().detach())))
 
 
@@ -200,18 +229,59 @@ def test_lightning(tmp_path, crash_at, steps):
     results, crash = [], Crash(crash_at)
     for epochs in (2, 3):
         with_lightning(results, Crash(), epochs)
-    metrics = federate(tmp_path, lambda: with_lightning(results, crash, 100), steps=steps)
+    metrics = federate(tmp_path, lambda: with_lightning(results, crash, 100), steps=steps, inexact=crash_at == 8)
     assert metrics[-1] == {"val_loss": pytest.approx(results[0][1])}
     torch.testing.assert_close(*results[1:], atol=0, rtol=0)
+
+
+@pytest.mark.filterwarnings("ignore:::lightning")
+@pytest.mark.parametrize(("crash_at", "repeat", "generator"), [(2, None, False), (8, None, False), (0, 2, True)])
+def test_lightning_continues_its_counters_callbacks_shuffling_and_plateau(tmp_path, crash_at, repeat, generator):
+    lightning = pytest.importorskip("lightning")
+
+    class Decay(lightning.Callback):
+        factor = 1
+
+        def on_train_epoch_start(self, trainer, module):
+            self.factor *= 0.9
+            module.layers[0].weight.data *= self.factor
+
+        def state_dict(self):
+            return {"factor": self.factor}
+
+        def load_state_dict(self, state):
+            self.factor = state["factor"]
+
+    def configure_optimizers(module):
+        optimizer = torch.optim.Adam(module.parameters(), 0.1)
+        halving = {"patience": 0, "factor": 0.5, "threshold": 1e9, "threshold_mode": "abs"}
+        scheduler = torch.optim.lr_scheduler.ReduceLROnPlateau(optimizer, **halving)
+        return {"optimizer": optimizer, "lr_scheduler": {"scheduler": scheduler, "monitor": "val/loss"}}
+
+    def main(crash):
+        def training_step(module, batch, _):
+            crash()
+            return (
+                (module.layers(torch.dropout(batch, 0.2, True)) - module.current_epoch - module.global_step)
+                .square()
+                .mean()
+            )
+
+        hooks = {"training_step": training_step, "configure_optimizers": configure_optimizers}
+        loader = {"shuffle": True, "generator": torch.Generator().manual_seed(1) if generator else None}
+        with_lightning(results, crash, 3, [Decay()], hooks, loader)
+
+    results, crash = [], Crash(crash_at)
+    main(Crash())
+    federate(tmp_path, lambda: main(crash), repeat=repeat)
+    assert crash.calls > 9
+    torch.testing.assert_close(*results, atol=0, rtol=0)
 
 
 @pytest.mark.filterwarnings("ignore:::lightning")
 @pytest.mark.parametrize(("hook", "steps"), [("on_train_epoch_end", None), ("on_train_batch_end", 3)])
 def test_what_lightning_hooks_do_to_the_weights_is_sent_and_the_checkpoint_is_published(tmp_path, hook, steps):
     lightning = pytest.importorskip("lightning")
-
-    def shrink(module, *_):
-        module.layers[0].weight.data *= 0.9
 
     def main(epochs, **settings):
         callback = type("Shrink", (lightning.Callback,), {hook: lambda _, __, module, *___: shrink(module)})
@@ -248,6 +318,11 @@ def test_a_lightning_trainer_that_ends_early_is_refused(tmp_path):
         learner = start(context(tmp_path), lambda: with_lightning([], Crash(), 1))
         with pytest.raises(ScriptError, match="raise its max_epochs"):
             learner.train(received(learner.initial_weights()), task(1, epochs=2))
+        weights = received(learner.initial_weights())
+        learner.train(weights, task(1))
+        with pytest.raises(ScriptError, match="raise its max_epochs"):
+            learner.train(weights, task(2))
+        assert learner.train(weights, task(2)).batches == 3
 
 
 @pytest.mark.filterwarnings("ignore:::lightning")

@@ -114,6 +114,11 @@ class ScriptModule:
         self._hook.remove()
         shards.reshard(self._module)
         shards.require_loadable(self._module)
+        if shards.has_stale_shard(self._module):
+            self.warnings["GlobalModelIgnored"] = (
+                "FSDP2 computes with an old copy of a parameter, which ignores the optimiser and the global model; "
+                "with tied embeddings, make the size of the vocabulary a multiple of the number of ranks"
+            )
         parameters = dict(self._module.named_parameters())
         self._require_same_roles(parameters)
         after = checksums(self._trained())

@@ -38,10 +38,27 @@ def load_part(tensor: Any, values: Tensor) -> None:
 def reshard(model: nn.Module) -> None:
     """After a forward pass without a backward pass, FSDP2 keeps whole copies in place of some parameters. The next pass
     would use those instead of the shards."""
-    if (package := sys.modules.get("torch.distributed.fsdp")) is not None:
-        for module in model.modules():
-            if isinstance(module, package.FSDPModule):
-                module.reshard()
+    for module in _sharded_modules(model):
+        module.reshard()
+
+
+def has_stale_shard(model: nn.Module) -> bool:
+    """Whether FSDP2 computes with other memory than that of a parameter's shard in this rank. It does so after it has
+    padded the uneven shard of a tied parameter twice, and then sees neither optimiser steps nor the global model."""
+    states = [module._get_fsdp_state() for module in _sharded_modules(model)]
+    groups = [group for each in states for group in getattr(each, "_fsdp_param_groups", None) or _only_group(each)]
+    pairs = [(local(p.sharded_param), p._sharded_param_data) for group in groups for p in group.fsdp_params]
+    return any(shard.numel() and shard.data_ptr() != used.data_ptr() for shard, used in pairs)
+
+
+def _only_group(state: Any) -> list[Any]:
+    """Earlier releases of torch have at most one group of parameters for each module."""
+    return [group] if (group := getattr(state, "_fsdp_param_group", None)) else []
+
+
+def _sharded_modules(model: nn.Module) -> list[Any]:
+    package = sys.modules.get("torch.distributed.fsdp")
+    return [module for module in model.modules() if package and isinstance(module, package.FSDPModule)]
 
 
 def require_loadable(model: nn.Module) -> None:

@@ -1,0 +1,20 @@
+"""Lets a round end after a trainer's hook that would otherwise follow the callback that ends it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def run_early(owner: Any, hook: str, *arguments: Any) -> None:
+    """Call a method now, and skip the trainer's next call of it. What the hook does, such as clipping the weights or
+    updating their moving average, belongs to the round that ends."""
+    result, own = getattr(owner, hook)(*arguments), vars(owner).get(hook)
+
+    def skip(*_: Any, **__: Any) -> Any:
+        if own:
+            setattr(owner, hook, own)
+        else:
+            delattr(owner, hook)
+        return result
+
+    setattr(owner, hook, skip)
