@@ -148,10 +148,19 @@ def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[s
     for key in filter(old.__contains__, new):
         if isinstance(old[key], dict) and isinstance(new[key], dict):
             yield from _changes(old[key], new[key], f"{prefix}{key}.")
-        elif prefix + key == "analyses" and old[key] and new[key] and old[key] != new[key]:
+        elif _without_unset(old[key]) == _without_unset(new[key]):
+            continue
+        elif prefix + key == "analyses" and old[key] and new[key]:
             yield "analyses have changed, so the results of all of them are computed again"
-        elif old[key] != new[key]:
+        else:
             yield f"{prefix}{key} was {_shown(old[key])} and is now {_shown(new[key])}"
+
+
+def _without_unset(value: Any) -> Any:
+    """The entries of a list, such as columns, gain optional fields from one release to the next."""
+    if isinstance(value, dict):
+        return {key: _without_unset(each) for key, each in value.items() if each is not None}
+    return list(map(_without_unset, value)) if isinstance(value, list) else value
 
 
 def _shown(value: object) -> str:

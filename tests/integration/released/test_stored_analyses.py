@@ -81,6 +81,7 @@ def test_an_interrupted_analysis_continues_from_its_archive(analyses):
 
 def check_continued(run, analyses):
     results = loaded(run / "results.json")
+    assert "SettingsChanged" not in (run / "summary.json").read_text()
     check_results(results, run.parent)
     check_trees(results, loaded(analyses / "complete" / "run" / "results.json"))
 

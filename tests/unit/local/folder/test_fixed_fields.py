@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 import metisfl
+from metisfl.federation.fixed_fields import FixedFieldsError, check_resumed, fixed_values
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.local.folder.marker import MARKER
 from metisfl.local.folder.run_folder import RunFolder, RunFolderError
@@ -125,6 +126,15 @@ def test_a_run_of_the_first_release_resumes_without_its_logs(tmp_path, deleted):
     for name in (MARKER, *deleted):
         (tmp_path / name).unlink()
     assert folder.prepare(federation(), resume=True) == uid
+
+
+def test_fields_that_a_later_release_adds_to_columns_are_no_change():
+    first = federation(table={"columns": [{"name": "age"}]})
+    stored = fixed_values(first)
+    del stored["table"]["columns"][0]["label"], stored["table"]["columns"][0]["unit"]
+    assert check_resumed(stored, first, has_model=True) == []
+    with pytest.raises(FixedFieldsError, match=r"table\.columns was"):
+        check_resumed(stored, federation(table={"columns": [{"name": "age", "max": "120"}]}), has_model=True)
 
 
 def test_a_run_that_is_resumed_with_other_analyses_keeps_no_earlier_results(tmp_path):
