@@ -133,3 +133,9 @@ def test_the_manual_is_short() -> None:
 def test_every_page_is_in_the_navigation() -> None:
     listed = re.findall(r"\S+/\S+\.md$", (ROOT / "mkdocs.yml").read_text().partition("\nnav:")[2], re.MULTILINE)
     assert sorted(listed) == sorted(str(page.relative_to(ROOT / "docs")) for page in ROOT.glob("docs/*/*.md"))
+
+
+def test_the_table_of_contents_links_every_page() -> None:
+    docs = ROOT / "docs"
+    linked = set(re.findall(r"\]\(([^)#\s]+)", (docs / "README.md").read_text()))
+    assert {str(page.relative_to(docs)) for page in docs.rglob("*.md")} - linked - {"README.md"} == set()
