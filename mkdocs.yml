@@ -80,6 +80,7 @@ nav:
       - MetisFL in a hospital: privacy/hospital.md
       - What leaves a site: privacy/what-leaves-a-site.md
       - What results can show: privacy/disclosure.md
+      - Limits of the rules on disclosure: privacy/disclosure-limits.md
       - Secure aggregation with masks: privacy/masks.md
       - Identity keys: privacy/identity-keys.md
       - Encrypted models: privacy/encryption.md

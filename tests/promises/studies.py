@@ -109,7 +109,7 @@ def third_value(random):
     """Two doses are usual, and one patient has another. The reader tries each count of the first."""
     frame = cohort(random)
     frame["dose"] = np.where(frame.index == 0, secret := random.uniform(60, 90), 50 + 50 * frame.treated)
-    cell = run(frame, min_sites=3, type="Table", columns=["dose"]).characteristics[0].cells[0]
+    cell = run(frame, type="Table", columns=["dose"]).characteristics[0].cells[0]
     if cell.mean is None:
         return False
     low, count = np.arange(len(frame)), len(frame)
@@ -252,6 +252,52 @@ def ward_in_trees(random):
     return any(not (rows & ~own).any() for tree in trees for rows in _nodes(tree, x).values())
 
 
+def constants_elsewhere(random):
+    """Each site but the first has a constant of its own. The reader knows these, and the sites' sizes."""
+    frame = cohort(random)
+    own = frame.site == 0
+    frame["y"] = frame.y.where(own, 400 + 37 * frame.site)
+    cell = run(frame, min_sites=3, type="Table", columns=["y"], medians=["y"]).characteristics[0].cells[0]
+    fit = _fit(frame, ["age"])
+    means = (cell.mean or 0, _trees(frame, ["age"], 3, trees=1)[0], fit[1].mean() if fit else 0)
+    sums = [mean * len(frame) - frame.y[~own].sum() for mean in means]
+    return cell.median is not None or any(abs(each / frame.y[own].sum() - 1) < 0.1 for each in sums)
+
+
+def dose_of_one_site(random):
+    """All sites give two doses, and only the first a third one. The reader solves for the three counts."""
+    frame, own = _with_own_ward(random)
+    frame["dose"], doses = np.where(own, 80, 50 + 50 * frame.treated), np.array([50, 100, 80])
+    cell = run(frame, min_sites=3, type="Table", columns=["dose"]).characteristics[0].cells[0]
+    if cell.mean is None:
+        return False
+    sums = cell.count * np.array([1, cell.mean, cell.mean**2 + cell.deviation**2 * (1 - 1 / cell.count)])
+    return round(np.linalg.solve([doses**0, doses, doses**2], sums)[2]) == own.sum()
+
+
+def missing_at_one_site(random):
+    """Only the first site lacks a feature, so a split by missing values would give its mean."""
+    frame = cohort(random)
+    own = frame.site == 0
+    frame = frame.assign(y=frame.y + 300 * own, age=frame.age.mask(own))
+    (tree,) = _trees(frame, ["age"], 3, trees=1, max_depth=1)[1]
+    return tree["left_children"][0] > 0 and tree["split_conditions"][0] > frame.age.max()
+
+
+def third_value_in_trees(random):
+    """All outcomes but one are multiples of 50. The reader takes the remainder of their sum."""
+    frame = cohort(random)
+    frame["y"] = np.where(frame.index == 0, secret := random.uniform(60, 90), 50 + 50 * frame.treated)
+    return abs(_trees(frame, ["age"], trees=1)[0] * len(frame) % 50 + 50 - secret) < 0.01
+
+
+def extreme_among_held_out_rows(random):
+    frame = cohort(random).assign(held_out=lambda each: each.index % 5 == 0)
+    frame.loc[0, "y"] = secret = 1e6 * random.uniform(1, 5)
+    result = run(frame, min_sites=3, type="BoostedTrees", outcome="y", terms=["age"], trees=1)
+    return abs(result.metrics.get("rmse", 0) * np.sqrt(result.held_out_rows) / secret - 1) < 0.01
+
+
 def _counted_terms(frame, kind, terms):
     fields = {"time": "time", "event": "ill"} if kind == "Cox" else {"family": kind, "outcome": "ill"}
     result = run(frame, min_sites=3, type="Cox" if kind == "Cox" else "Glm", terms=terms, **fields)
@@ -303,6 +349,7 @@ READERS = (
     *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),
     *(extreme_in_trees, ward_as_a_group, ward_as_a_value, ward_as_a_term, ward_in_trees),
     *(small_count_in_a_total, exception_as_a_median, events_between_times, censored_between_times),
+    *(constants_elsewhere, dose_of_one_site, missing_at_one_site, third_value_in_trees, extreme_among_held_out_rows),
 )
 """Each draws a study, and returns whether its result gives the secret away."""
 

@@ -43,7 +43,7 @@ _REMOVED = [
         ["events_of_a_value", "events_of_one_site", "cell_of_two_columns"],
     ),
     (regression.Regression, "shows_events", lambda *_: True, ["further_events"]),
-    (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees"]),
+    (values, "exceptions", lambda *_: 0, ["extreme_in_a_table", "extreme_in_trees", "extreme_among_held_out_rows"]),
     (shown, "exceptions", lambda *_: 0, ["extreme_in_statistics"]),
     (values, "has_rare_value", lambda *_: False, ["third_value"]),
     (baseline, "hidden_parts", lambda counts, *_: (counts > 0) & (counts < 11), ["small_count", "ward_as_a_value"]),
@@ -52,6 +52,8 @@ _REMOVED = [
     (curves, "spaced", lambda _, places, __: sorted(places), ["events_between_times", "censored_between_times"]),
     (Forest, "_set", _exact_nodes, ["nodes_of_trees"]),
     (sites, "are_few", lambda total, _: total[0] < 0, ["ward_as_a_group", "ward_as_a_value", "ward_in_trees"]),
+    (sites, "are_few", lambda total, _: total[0] < 0, ["constants_elsewhere", "missing_at_one_site"]),
+    (values, "is_solvable", lambda _: False, ["dose_of_one_site"]),
     (sites, "direction_of_few", lambda *_: None, ["ward_as_a_term"]),
 ]
 

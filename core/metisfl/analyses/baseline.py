@@ -23,20 +23,23 @@ from metisfl.analyses.built_in import (
     BuiltIn,
     Counts,
     Floats,
+    counts_sites,
     listed,
     power_sums,
     presence,
     rounded,
+    variation,
 )
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Group, Problem, ProblemReason, TableResult
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.counts import hidden_parts
+from metisfl.disclosure.sites import varies
 from metisfl.spec.table import ColumnSpec
 
 _Mask: TypeAlias = NDArray[np.bool_]
 
-_HISTOGRAMS = 2000
+_HISTOGRAMS = 1200
 """So many fit into an answer."""
 
 _SHOWN, _FEW_ROWS, _FEW_SITES = range(3)
@@ -157,12 +160,14 @@ class Table(BuiltIn):
         shape = (len(self.ranked), len(self.groups) + 1)
         searched, grids = question.checked("searched", shape, 0, 1), question.checked("grids", (*shape, 2), -1e22, 1e22)
         cells = np.zeros((*shape, quartiles.CELLS), np.int64)
+        varying = np.zeros(shape, np.bool_)
         for number, column in enumerate(self.ranked):
             by_group = self._by_group(rows, column)
             for group, values in enumerate([*by_group, np.concatenate(by_group)]):
                 if searched[number, group]:
                     cells[number, group] = quartiles.histogram(values, grids[number, group])
-        return _with_sites(cells, question)
+                    varying[number, group] = varies(values)
+        return {"cells": cells, **variation(question, cells, varying)}
 
     def _search(self, question: Question, totals: Arrays, counts: Mapping[str, Counts]) -> Question:
         """The next question of the search. At its end, the question has `quartiles`, with NaN for withheld ones."""
@@ -178,7 +183,7 @@ class Table(BuiltIn):
             grids[place] = quartiles.finer(cells[place], grids[place])
         if (grids != question["grids"]).any():
             return question.replace(grids=grids)
-        of_few = searched & np.broadcast_to(self.of_few_sites(question, totals, "others"), cells.shape).any(axis=-1)
+        of_few = searched & self.varies_at_few_sites(question, totals)
         has_count = _with_total(~self.small(missing), np.ones_like(present))
         shown = _with_total((searched & ~of_few)[:, :-1], present) & ~of_few
         found = np.full((*shown.shape, 4), np.nan)
@@ -191,7 +196,11 @@ class Table(BuiltIn):
         """Which cells the site adds to, and which of its numbers are suspect."""
         counts, min_count = rows.cache["counts"], self.table.min_count
         parts = [_parts(column, counts[f"counts{i}"])[:, :-1] for i, column in enumerate(self.variables)]
-        suspects = [[rules.is_suspect(each, min_count) for each in self._by_group(rows, one)] for one in self.numbers]
+        suspects = [
+            rules.is_suspect(values, min_count, counts_sites=counts_sites(question))
+            for column in self.numbers
+            for values in self._by_group(rows, column)
+        ]
         return {
             **presence(question, groups=counts["sizes"], cells=np.hstack([np.zeros((len(self.groups), 0)), *parts])),
             "suspects": np.array(suspects, np.bool_).reshape(len(self.numbers), len(self.groups)),
@@ -219,24 +228,28 @@ class Table(BuiltIn):
         )
         chosen = np.argwhere(question.checked("suspects", shape, 0, 1))[:_HISTOGRAMS]
         cells, powers = np.zeros((len(chosen), rules.CELLS), np.int64), np.zeros((len(chosen), 2))
+        varying = np.zeros(len(chosen), np.bool_)
         for number in np.unique(chosen[:, 0]):
             by_group = self._by_group(rows, self.numbers[number])
             for index in np.flatnonzero(chosen[:, 0] == number):
                 place = tuple(chosen[index])
                 values = (by_group[place[1]] - origins[place]) / scales[place]
                 cells[index], powers[index] = rules.histogram(values), power_sums(values)
-        return {"powers": powers, **_with_sites(cells, question)}
+                varying[index] = varies(values)
+        sites = variation(question, cells, varying) | presence(question, values=cells)
+        return {"cells": cells, "powers": powers, **sites}
 
     def _judge(self, question: Question, totals: Arrays) -> Question:
         suspects, verdicts = question["suspects"].copy(), question["verdicts"].copy()
-        few = np.broadcast_to(self.of_few_sites(question, totals, "others"), totals["cells"].shape)
+        few = np.broadcast_to(self.varies_at_few_sites(question, totals), len(totals["cells"]))
+        few_by_value = np.broadcast_to(self.of_few_sites(question, totals, "values"), totals["cells"].shape)
         for index, place in enumerate(map(tuple, np.argwhere(suspects)[:_HISTOGRAMS])):
             cells, suspects[place] = totals["cells"][index], False
             if rules.shows_few_rows(
                 cells, rules.squares_of(cells.sum(), totals["powers"][index]), self.table.min_count
             ):
                 verdicts[place] = _FEW_ROWS
-            elif few[index].any():
+            elif few[index] or (rules.is_solvable(cells) and few_by_value[index].any()):
                 verdicts[place] = _FEW_SITES
         kept = {name: each for name, each in question.items() if suspects.any() or name not in ("scales", "origins")}
         return Question(**kept).replace(suspects=suspects, verdicts=verdicts)
@@ -373,13 +386,6 @@ class Table(BuiltIn):
                 f"{self.table.min_count} rows"
             )
             yield Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
-
-
-def _with_sites(cells: Counts, question: Question) -> dict[str, ArrayLike]:
-    """Histograms along the last axis. For each cell, the site also says whether it has other values."""
-    sizes = cells.sum(axis=-1, keepdims=True)
-    # A single value is no constant that a reader could know.
-    return {"cells": cells, **presence(question, others=(cells < sizes) | (sizes == 1))}
 
 
 def _with_total(shown: _Mask, present: Counts) -> _Mask:

@@ -141,6 +141,11 @@ class BuiltIn(Analysis):
             return np.zeros((), np.bool_)
         return sites.are_few(totals[sites.PREFIX + name], int(question[MIN_SITES]))
 
+    def varies_at_few_sites(self, question: Question, totals: Arrays) -> NDArray[np.bool_]:
+        """Which numbers are constant at too many sites, from the total of `variation`."""
+        others = np.atleast_1d(self.of_few_sites(question, totals, "others"))
+        return np.asarray(others.any(axis=-1) | self.of_few_sites(question, totals, "varies"))
+
     def few_sites(self, question: Question, withheld: str, what: str, names: Iterable[str] = ()) -> Problem:
         message = (
             f"{withheld}: fewer than minContributors ({question[MIN_SITES]}) sites have {what}, so masks would not "
@@ -160,6 +165,13 @@ def counts_sites(question: Question) -> bool:
 def presence(question: Question, **counts: Any) -> dict[str, Any]:
     """The parts of an answer with which a site says to which sums it adds, if the question asks for that."""
     return {sites.PREFIX + name: sites.presence(each) for name, each in counts.items() if counts_sites(question)}
+
+
+def variation(question: Question, cells: Counts, varies: Any) -> dict[str, Any]:
+    """`presence` for numbers: whether each varies at the site, and for each cell of its histogram, along the last axis,
+    whether the site has other values."""
+    sizes = cells.sum(axis=-1, keepdims=True)
+    return presence(question, varies=varies, others=(cells < sizes) | (sizes == 1))
 
 
 def named(name: str | None) -> str:

@@ -12,6 +12,7 @@ import zlib
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
 from functools import cached_property
+from itertools import compress
 from typing import Any
 
 import numpy as np
@@ -38,6 +39,7 @@ from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.value_counts import ValueCounts
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure.counts import is_small
+from metisfl.disclosure.sites import varies
 from metisfl.spec.table import ColumnSpec
 
 _ROWS_PER_TERM = 3
@@ -336,6 +338,8 @@ class Regression(BuiltIn):
     def _review_sums(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         design, is_stratified = self._reviewed(rows, question), not self.has_intercept
         sums = self._cell_counts(design[: self._width], self.outcome(rows)) if "basis" not in question else {}
+        if summed := self.summed(rows, question):
+            sums |= presence(question, varies=list(map(varies, summed.values())))
         return sums | design_review.contribute(
             design, question, self.table.min_count, stratified=is_stratified, has_events=bool(self.outcome(rows).any())
         )
@@ -362,6 +366,10 @@ class Regression(BuiltIn):
         if "cell_counts" in totals and (problem := self._small_cell(totals)) is not None:
             return self.result(totals, [problem])
         if found is None:
+            summed = list(self.summed(Rows.empty(self.columns), question))
+            if summed and (names := list(compress(summed, self.of_few_sites(question, totals, "varies").flat))):
+                what = f"varying values of {listed(names)}"
+                return self.result(totals, [self.few_sites(question, "no model was fitted", what, names)])
             return Question(**{name: each for name, each in question.items() if name not in design_review.STATE})
         if isinstance(found, Question):
             return found

@@ -25,6 +25,11 @@ def presence(counts: ArrayLike) -> NDArray[np.int64]:
     return np.array([np.greater(counts, 0)] * 2, np.int64)
 
 
+def varies(values: _Floats) -> bool:
+    """Whether a site's values hide the sums of other sites. A reader may know a constant, but not a single value."""
+    return bool(len(values) == 1 or (values != values[:1]).any())
+
+
 def are_few(total: NDArray[np.int64], minimum: int) -> NDArray[np.bool_]:
     """Which sums must be withheld, from the total of `presence`."""
     return np.asarray((total[0] < minimum) & (total[1] > 0))

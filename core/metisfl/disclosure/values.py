@@ -58,9 +58,13 @@ def exceptions(counts: _Counts, squares: float, min_count: int, edges: _Floats =
     return 0
 
 
+def is_solvable(counts: _Counts) -> bool:
+    """Whether a number has so few values that its moments give their counts."""
+    return bool(np.count_nonzero(counts) <= _SOLVABLE_VALUES)
+
+
 def has_rare_value(counts: _Counts, min_count: int) -> bool:
-    """Whether a number has so few values that its moments give their counts, and one of these is small."""
-    return bool(np.count_nonzero(counts) <= _SOLVABLE_VALUES and is_small(counts, min_count).any())
+    return is_solvable(counts) and bool(is_small(counts, min_count).any())
 
 
 def shows_few_rows(counts: _Counts, squares: float, min_count: int) -> bool:
@@ -77,10 +81,11 @@ def may_show_rank(counts: _Counts, rank: int, min_count: int) -> bool:
     return bool(is_usual and min_count <= rank <= counts.sum() + 1 - min_count)
 
 
-def is_suspect(own: _Floats, min_count: int) -> bool:
+def is_suspect(own: _Floats, min_count: int, *, counts_sites: bool) -> bool:
     """Whether a site's values could be part of a number that shows a few rows or a few sites. If those of no site
     could, nobody needs to send a histogram."""
     if len(own) < max(min_count, 2) or not (deviation := own.std()) or own.min() == own.max():
         return bool(len(own))
+    counts = histogram((own - own.mean()) / deviation)
     # With a margin, because the other sites' rows raise the share of the variance that counts as nearly all.
-    return shows_few_rows(histogram((own - own.mean()) / deviation), 16.0 * len(own), min_count)
+    return (counts_sites and is_solvable(counts)) or shows_few_rows(counts, 16.0 * len(own), min_count)

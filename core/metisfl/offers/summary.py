@@ -29,6 +29,13 @@ _SUMS = {
     AnalysisType.BOOSTED_TREES: "for each level of each tree, histograms of rows and gradients, also of single rows",
     AnalysisType.CUSTOM: "whatever its code computes from the rows",
 }
+_LIMITS = (
+    "two results whose rows or groups differ by one person can show that person",
+    "the digits of curves and means can give a hidden count or a rare value",
+    "some sums of a few sites are not withheld, such as counts of missing values",
+    "the manual's page 'Limits of the rules on disclosure' lists the other limits",
+)
+"""The chief ones of docs/privacy/disclosure-limits.md."""
 _MAX_DIFFED_LINES = 5000
 LABEL_END = 14
 """Where the label of a row ends."""
@@ -76,6 +83,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("", "the number of rows, and which columns have values")
         yield from (_row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
         yield _row("results", _results(terms, dataset))
+        yield from (_row("" if index else "limits", limit) for index, limit in enumerate(_LIMITS))
     else:
         yield _row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
     if terms.has_statistics and terms.table is not None:
@@ -85,6 +93,8 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         exact = f"{what}, {how}; table.minCount is {terms.table.min_count}"
         private = f"counts, means and spreads of the columns, with noise from this site, {how}"
         yield _row("statistics", private if terms.table.is_private else exact)
+        if not terms.table.is_private:
+            yield _row("limits", "bins, and a number that is constant at each site, can show one site's counts")
     if terms.trains:
         if terms.initial_model_from_learner and dataset.policy.send_initial_model:
             yield _row("first model", "the weights before training, if this site is asked; not protected")

@@ -14,6 +14,7 @@ from numpy.typing import ArrayLike, NDArray
 from metisfl.analyses.built_in import (
     MIN_SITES,
     BuiltIn,
+    Counts,
     Floats,
     code_counts,
     counts_sites,
@@ -22,6 +23,7 @@ from metisfl.analyses.built_in import (
     power_sums,
     presence,
     rough_scale,
+    variation,
 )
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.trees import bins, grid_search
@@ -30,6 +32,7 @@ from metisfl.analyses.trees.forest import Forest
 from metisfl.analyses.trees.histograms import FINEST_UNIT, Descent, Loss
 from metisfl.api.analyses import Problem, ProblemReason, TreesResult
 from metisfl.disclosure import values as rules
+from metisfl.disclosure.sites import varies
 from metisfl.metrics import roc
 from metisfl.spec.analyses import Family, tree_bins
 
@@ -86,6 +89,8 @@ class BoostedTrees(BuiltIn):
         loss, (descent, targets) = _loss(question), self._descent(rows, question, held_out=is_grown)
         if is_grown:
             metrics = _metric_sums(descent.scores(forest), targets, loss.is_logistic)
+            if MIN_SITES in question and not loss.is_logistic:
+                metrics["outcomes"] = rules.histogram(targets)
             return self._counts(rows) | metrics | presence(question, held_out=len(targets))
         return loss.to_counts(descent.histograms(forest, level, loss, targets))
 
@@ -107,7 +112,7 @@ class BoostedTrees(BuiltIn):
             return self._finish(question, forest, totals)
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
         rate, min_count = float(self.spec.learning_rate or 0.3), self.table.min_count
-        forest.grow(level, histograms, rate, min_count)
+        forest.grow(level, histograms, rate, min_count, question.get("tied", np.zeros(len(self.features), np.bool_)))
         if level + 1 < self.spec.depth and len(forest.open_nodes(level + 1)):
             return question.replace(level=level + 1, **forest.arrays)
         if len(forest) < self.trees:
@@ -142,33 +147,40 @@ class BoostedTrees(BuiltIn):
         return {"counts": np.array(counts), "moments": np.array(moments)}
 
     def _spread(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """The histogram of the training rows' outcome. For each of its cells, whether the site has other values."""
+        """The histogram of the training rows' outcome."""
         mean, scale = question.checked("outcome", (2,), -1e25, 1e25).tolist()
         values = (self._targets(rows)[~self._held_out(rows)] - mean) / max(scale, 1e-30)
         cells = rules.histogram(values)
-        sites = presence(question, others=cells < len(values))
+        sites = variation(question, cells, varies(values))
         return self._counts(rows) | sites | {"outcomes": cells, "powers": power_sums(values)}
 
+    def _are_dominated(self, cells: Counts, powers: Floats) -> bool:
+        """Whether a few rows make up the outcomes with this histogram and these `power_sums`."""
+        return bool(rules.exceptions(cells, rules.squares_of(cells.sum(), powers), self.table.min_count))
+
     def _shows_outcomes(self, question: Question, totals: Arrays) -> Problem | None:
-        cells, min_count = totals["outcomes"], self.table.min_count
-        if rules.exceptions(cells, rules.squares_of(cells.sum(), totals["powers"]), min_count):
+        min_count = self.table.min_count
+        if self._are_dominated(totals["outcomes"], totals["powers"]):
             message = (
                 f"fewer than {min_count} training rows make up nearly all of the variance of '{self.outcome}', so no "
                 "trees were grown: they would show these values; correct or transform extreme values"
             )
             return Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.outcome])
-        if self.of_few_sites(question, totals, "others").any():
+        if self.varies_at_few_sites(question, totals):
             return self.few_sites(question, "no trees were grown", f"some values of '{self.outcome}'", [self.outcome])
         return None
 
     def _sides(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        """Whether the site has training rows below and above each cut."""
+        """Whether the site has training rows below and above each cut, and without and with a value of each feature."""
         cuts, training = self._cuts(question), ~self._held_out(rows)
         sides = np.zeros((2, *cuts.shape), np.bool_)
+        filled = np.zeros((2, len(cuts)), np.int64)
         for index, cells in enumerate(self._cells(rows, question)):
-            if len(present := cells[training & (cells <= bins.EDGES)]):
+            present = cells[training & (cells <= bins.EDGES)]
+            filled[:, index] = training.sum() - len(present), len(present)
+            if len(present):
                 sides[:, index] = present.min() <= cuts[index], present.max() > cuts[index]
-        return presence(question, sides=sides)
+        return {"missing": filled[0], **presence(question, sides=sides, filled=filled)}
 
     def _with_cuts_of_many_sites(self, question: Question, totals: Arrays) -> Question:
         """A category loses all its features with one, because the rows of that one are those of no other."""
@@ -182,7 +194,9 @@ class BoostedTrees(BuiltIn):
             unused.append(own.any() and (own | (own_cuts == bins.EDGES)).all())
         kept = [each[~dropped & (each < bins.EDGES)].tolist() for each, dropped in zip(cuts, few, strict=True)]
         others = {name: each for name, each in question.items() if name != "sides"}
-        return Question(**others).replace(cuts=bins.padded(kept), unused=unused)
+        # A split by missing values has no threshold. A few missing values follow the majority anyway.
+        tied = self.of_few_sites(question, totals, "filled").any(axis=0) & (totals["missing"] >= self.table.min_count)
+        return Question(**others).replace(cuts=bins.padded(kept), unused=unused, tied=tied)
 
     def _cuts(self, question: Question) -> NDArray[np.int16]:
         width = min(max((0, *np.shape(question.get("cuts", ()))[1:])), self.most_cuts)
@@ -203,6 +217,10 @@ class BoostedTrees(BuiltIn):
             for counts, moments in zip(totals["counts"], totals["moments"], strict=True)
         ]
         mean = float(totals["moments"][0, 0]) / rows
+        if min_count > 1 and not is_logistic:
+            # The model has the mean. With all its digits, it would give an outcome that is no multiple of the others.
+            step = 2.0 ** math.floor(math.log2(grids[0][1] / math.sqrt(rows)))
+            mean = round(mean / step) * step
         # No value is more than √rows deviations from the mean. The total of a cell stays below 2⁵⁰.
         bound = 1.0 if is_logistic else 2.0 ** math.ceil(math.log2(2 * math.sqrt(rows)))
         unit = min(FINEST_UNIT, 2.0 ** math.floor(math.log2(2**48 / rows / bound)))
@@ -260,9 +278,18 @@ class BoostedTrees(BuiltIn):
             problems.append(Problem(reason=ProblemReason.NO_HELD_OUT_ROWS, message=message))
         elif self.of_few_sites(question, totals, "held_out"):
             problems.append(self.few_sites(question, "no metrics", "held-out rows"))
+        elif "outcomes" in totals and self._are_dominated(totals["outcomes"], totals["targets"]):
+            message = (
+                f"no metrics: fewer than {self.table.min_count} held-out rows make up nearly all of the variance of "
+                f"'{self.outcome}'; correct or transform extreme values"
+            )
+            problems.append(Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=[self.outcome]))
         metrics = {} if problems else _metrics(totals, is_logistic, scale)
         if names := [self.variables[index].name for index in np.flatnonzero(question.get("unused", ()))]:
             problems.append(self.few_sites(question, f"the trees do not use {listed(names)}", "some values", names))
+        if names := [self.features[index] for index in np.flatnonzero(question.get("tied", ()))]:
+            what = f"the trees do not set apart the missing values of {listed(names)}"
+            problems.append(self.few_sites(question, what, "rows without, or with, a value", names))
         if names := [self.features[index] for index in np.flatnonzero(question.get("coarse", ()))]:
             message = (
                 f"the values of {listed(names)} lie on very different scales, so the trees cannot tell many of them "

@@ -71,12 +71,12 @@ class Forest:
         nodes = np.arange((1 << level) - 1, (2 << level) - 1)
         return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
 
-    def grow(self, level: int, histograms: Floats, rate: float, min_count: int) -> None:
+    def grow(self, level: int, histograms: Floats, rate: float, min_count: int, tied: NDArray[np.bool_]) -> None:
         """Split the open nodes where that gains most and leaves `min_count` rows on each side.
 
         `histograms`: rows, gradients and Hessians, of shape (3, open nodes, features, bins). Unless `min_count`
         is 1, values and gains are rounded. Exact ones would give the sum of each node, and nodes of different trees
-        can differ by a single row.
+        can differ by a single row. `tied`: the features whose missing values always follow the majority.
         """
         set_node = partial(self._set, rate=rate, min_count=min_count)
         for node, histogram in zip(self.open_nodes(level), histograms.swapaxes(0, 1), strict=True):
@@ -89,7 +89,8 @@ class Forest:
             right = whole[:, None, None, None] - left
             allowed = (np.minimum(left[0], right[0]) >= min_count) & (np.minimum(left[2], right[2]) >= _MIN_HESSIAN)
             # A few missing values follow the majority, so that their direction says nothing about their outcomes.
-            allowed &= (missing[0] >= min_count) | ((2 * below[0] > whole[0] - missing[0]) == goes_left)
+            is_free = (missing[0] >= min_count) & ~tied[:, None]
+            allowed &= is_free | ((2 * below[0] > whole[0] - missing[0]) == goes_left)
             gains = (_score(left) + _score(right) - _score(whole)) * allowed
             best = np.unravel_index(gains.argmax(), gains.shape)
             if gains[best] > _MIN_GAIN:
