@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 _FOLDER = click.Path(path_type=Path, file_okay=False, exists=True)
+_SETTLING_SECONDS = 1.0
 
 
 @contextmanager
@@ -140,6 +142,10 @@ def offer(
             _send(each, content, to, dry_run=dry_run)
             if each.terms.dataset not in cards[each.site].spec.datasets:
                 click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
+        if not dry_run:
+            _read_back(
+                offers[0].study_id, {each.site: content for each, content in zip(offers, sealed, strict=True)}, to
+            )
     for group in sorted(source.bundles.keys() - cards.keys()):
         click.echo(f"warning: {group} gets no offer, because {sites} has no file of such a site", err=True)
 
@@ -161,6 +167,19 @@ def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
         )
 
 
+def _read_back(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
+    """`sent`: by site. Raises OfferError."""
+    from metisfl.offers import OfferError
+    from metisfl.offers.inbox import Inbox
+
+    if "://" in to:  # A command that has read the index before this one wrote it needs a moment to replace it.
+        time.sleep(_SETTLING_SECONDS)
+    if lost := [
+        site for site, sealed in sent.items() if not Inbox(to, site).has(study_id, sealed, withdraws=withdraws)
+    ]:
+        raise OfferError(f"another command has overwritten {study_id} for {', '.join(lost)}; run this one again")
+
+
 def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to: str, *, dry_run: bool) -> None:
     from datetime import UTC, datetime
 
@@ -169,11 +188,14 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     from metisfl.offers.offer import Withdrawal, seal
 
     study_id, sites = offered_to(study, to, list(cards))
+    sent = {}
     for site in sites:
         if not dry_run:
             withdrawal = Withdrawal(withdrawn=study_id, site=site, issued=datetime.now(UTC))
-            Inbox(to, site).put(study_id, seal(withdrawal, key, cards[site].key), withdraws=True)
+            sent[site] = seal(withdrawal, key, cards[site].key)
+            Inbox(to, site).put(study_id, sent[site], withdraws=True)
         click.echo(f"{site}: {'would withdraw' if dry_run else 'withdrew'} {study_id}")
+    _read_back(study_id, sent, to, withdraws=True)
     if others := [site for site in cards if site not in sites]:
         why = "their part of the inbox does not list it, or may not be read"
         click.echo(f"warning: it is not withdrawn from {', '.join(others)}: {why}", err=True)

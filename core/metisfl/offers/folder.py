@@ -2,10 +2,12 @@
 
 site.yaml, site.key, NAME.pub
 offers/KEY.json         a study's newest offer
+offers/KEY@TIME.json    the same, if a withdrawal could not be written; TIME is in microseconds
+withdrawals/ID.json     the withdrawal of an offer that the site has not seen
 decisions/KEY.json      the steward's last command
 progress/KEY.json       what `serve` has done about it
 journal.jsonl           all offers, decisions and ends
-notified                the last of these that spec.notify has had
+notified                the keys of those that spec.notify has had
 approved/DIGEST.json    each offer that was approved
 studies/KEY/            the only folder that a study's learner needs
 """
@@ -17,7 +19,7 @@ import time
 from collections.abc import Iterable, Iterator, MutableSet
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TypeVar
 
@@ -26,9 +28,9 @@ from pydantic import ValidationError
 from metisfl.host.files import write_private, write_text
 from metisfl.offers import OfferError, journal, keys, settings
 from metisfl.offers.inbox import Inbox, InboxError, checksum
-from metisfl.offers.offer import Offer, unseal
+from metisfl.offers.offer import Offer, Withdrawal, unseal
 from metisfl.offers.settings import Dataset, Site
-from metisfl.offers.studies import COMMANDS, Decider, Decision, Progress, Received, State, Study, meant
+from metisfl.offers.studies import COMMANDS, Decider, Decision, Progress, Received, State, Study, check_follows, meant
 from metisfl.sites import SITE_KEY
 from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
 from metisfl.spec.fields import SpecModel
@@ -37,6 +39,11 @@ from metisfl.spec.reading.documents import yaml_text
 _Stored = TypeVar("_Stored", bound=SpecModel)
 
 _STOPPING = [name for name, command in COMMANDS.items() if command.decides is not State.APPROVED]
+_EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+
+
+class DamageError(OfferError):
+    """A file of the site cannot be used, which says nothing about an offer that has just arrived."""
 
 
 @dataclass(frozen=True)
@@ -94,21 +101,23 @@ class SiteFolder:
                     self.receive(site, study, sealed, datetime.now(UTC))
             except InboxError as error:
                 yield f"the inbox cannot be used: {error}"
+            except (DamageError, OSError) as error:
+                why = getattr(error, "strerror", None) or error
+                yield f"the offer of {study}, or its withdrawal, cannot be stored: {why}"
             except OfferError as error:
                 # With another checksum, the file may still be on its way into the inbox.
                 if sealed is None or checksum(sealed) == listed:
                     refused.add((study, listed))
                 yield f"the offer of {study} is refused: {error}"
-            except OSError as error:
-                yield f"the offer of {study}, or its withdrawal, cannot be stored: {error.strerror or error}"
 
     def _has_read(self, study: str, listed: str) -> bool:
         name = study.partition(".")[0]
-        found = (self._read("offers", key, Received) for key in self.names() if key.partition(".")[0] == name)
+        found = (self._received(key) for key in self.names() if key.partition(".")[0] == name)
         return any(received and received.knows(listed) for received in found)
 
     def receive(self, site: Site, study: str, sealed: bytes, now: datetime) -> None:
-        """`study`: its name or id in the inbox. An offer that is refused changes nothing."""
+        """`study`: its name or id in the inbox. An offer that is refused changes nothing. A withdrawal also stops its
+        study on a full disk."""
         message = unseal(sealed, keys.coordinator_key(site.spec.coordinator), keys.site_key(self.root / SITE_KEY))
         message.check(site.metadata.name, study, now)
         with self._locked():
@@ -120,20 +129,50 @@ class SiteFolder:
                     return
                 received = known.after(message, checksum(sealed))
                 self._record_before(key, stops=not isinstance(message, Offer))
-            elif isinstance(message, Offer):
-                received = Received(offer=message, checksum=checksum(sealed), digests=[message.digest])
             else:
-                return
-            self._write("offers", key, received)
+                if (earlier := self._read("withdrawals", message.study_id, Withdrawal)) == message:
+                    return
+                if earlier is not None:
+                    check_follows(message, earlier.issued)
+                if isinstance(message, Withdrawal):
+                    self._write("withdrawals", message.study_id, message)
+                    return
+                received = Received(offer=message, checksum=checksum(sealed), digests=[message.digest])
+            try:
+                self._write_received(key, received)
+            except OSError:
+                if isinstance(message, Offer):
+                    raise
+                # Renaming needs no space on the disk.
+                file = self._offer_files(key)[0]
+                file.replace(file.with_name(f"{key}@{(message.issued - _EPOCH) // _MICROSECOND}.json"))
             with suppress(OfferError, OSError):  # The service tries again.
                 self._record(key)
 
+    def _offer_files(self, key: str) -> list[Path]:
+        """The newest first. There are several only after a crash."""
+        file = self.root / "offers" / f"{key}.json"
+        return [file] if file.exists() else sorted(file.parent.glob(f"{key}@*.json"), reverse=True)
+
+    def _received(self, key: str) -> Received | None:
+        for file in self._offer_files(key):
+            if (received := self._read("offers", file.stem, Received)) is not None:
+                if not (withdrawn := file.stem.partition("@")[2]).isdecimal():
+                    return received
+                return received.model_copy(update={"withdrawn": _EPOCH + int(withdrawn) * _MICROSECOND})
+        return None
+
+    def _write_received(self, key: str, received: Received) -> None:
+        self._write("offers", key, received)
+        for file in self.root.glob(f"offers/{key}@*.json"):
+            file.unlink()
+
     def names(self) -> list[str]:
         """The keys of all studies."""
-        return sorted(file.stem for file in self.root.glob("offers/*.json"))
+        return sorted({file.stem.partition("@")[0] for file in self.root.glob("offers/*.json")})
 
     def study(self, key: str) -> Study:
-        if key not in self.names() or (received := self._read("offers", key, Received)) is None:
+        if key not in self.names() or (received := self._received(key)) is None:
             raise OfferError(f"this site has no offer of a study {key!r}; it has: {', '.join(self.names()) or 'none'}")
         return Study(key, received, self._decision(key, received), self._read("progress", key, Progress))
 
@@ -154,8 +193,8 @@ class SiteFolder:
 
     def changed_at(self, key: str) -> tuple[object, ...]:
         """Differs whenever `study` would return something else."""
-        files = [self.root / kind / f"{key}.json" for kind in ("offers", "decisions", "progress")]
-        files += self._renamed(key).values()
+        files = [self.root / kind / f"{key}.json" for kind in ("decisions", "progress")]
+        files += [*self._offer_files(key), *self._renamed(key).values()]
         return tuple((file.name, file.stat().st_ino, file.stat().st_ctime_ns) for file in files if file.exists())
 
     def approved(self) -> list[Offer]:
@@ -215,7 +254,7 @@ class SiteFolder:
         with self._locked():
             if self.study(study.key) != study:
                 raise OfferError(f"{study.key} has just changed; try again")
-            self._write("offers", study.key, study.received.model_copy(update={"cleaned": datetime.now(UTC)}))
+            self._write_received(study.key, study.received.model_copy(update={"cleaned": datetime.now(UTC)}))
             self._record(study.key)
 
     # ---- the journal
@@ -227,7 +266,9 @@ class SiteFolder:
             return []
         except (LedgerError, ValidationError) as error:
             why = error if isinstance(error, LedgerError) else f"{self.root / journal.FILE} is from a later release"
-            raise OfferError(f"{why}; restore the journal from a backup, or move it away to start a new one") from error
+            raise DamageError(
+                f"{why}; restore the journal from a backup, or move it away to start a new one"
+            ) from error
 
     def record(self, *keys: str, entries: Iterable[journal.Entry] = ()) -> None:
         """Add to the journal what it lacks of these studies and entries."""
@@ -295,7 +336,7 @@ class SiteFolder:
         except FileNotFoundError:
             return None
         except ValidationError as error:
-            raise OfferError(f"{file} is damaged, or from a later release; restore or remove it") from error
+            raise DamageError(f"{file} is damaged, or from a later release; restore or remove it") from error
 
     def _write(self, kind: str, name: str, content: SpecModel) -> None:
         (self.root / kind).mkdir(mode=0o700, exist_ok=True)

@@ -8,9 +8,13 @@ SITE/NAME.offer
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
+import os
 import re
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,7 +31,7 @@ MAX_STUDIES = 1000
 _LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?(?:\.[0-9a-f]{8})?) ([0-9a-f]{64})")
 _BY_NAME, _BY_ID = "index", "studies"
 _WEB = ("http://", "https://")
-_SILENCE_SECONDS, _DOWNLOAD_SECONDS = 15, 120
+_SILENCE_SECONDS, _DOWNLOAD_SECONDS, _LOCK_SECONDS = 15, 120, 10
 
 
 class InboxError(OfferError):
@@ -74,15 +78,39 @@ class Inbox:
         if self.location.startswith(_WEB):
             raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
         name = study.partition(".")[0]
-        by_name, by_id = self._to_extend(_BY_NAME), self._to_extend(_BY_ID)
-        if study != name:
-            self._add(_BY_ID, by_id, study, sealed)
-        if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
-            self._add(_BY_NAME, by_name, name, sealed)
+        with self._alone():
+            by_name, by_id = self._to_extend(_BY_NAME), self._to_extend(_BY_ID)
+            if study != name:
+                self._add(_BY_ID, study, sealed)
+            if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
+                self._add(_BY_NAME, name, sealed)
 
-    def _add(self, index: str, listed: dict[str, str], study: str, sealed: bytes) -> None:
-        entries = [*(each for each in listed.items() if each[0] != study), (study, checksum(sealed))][-MAX_STUDIES:]
+    def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
+        """Whether sites find what `put` has written under this id. Another command can have overwritten it."""
+        by_name, by_id = self._listed(_BY_NAME) or {}, self._listed(_BY_ID) or {}
+        is_named = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
+        return is_named and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
+
+    @contextmanager
+    def _alone(self) -> Iterator[None]:
+        """Commands take turns in a folder. Object stores and some network file systems have no such locks."""
+        deadline = time.monotonic() + _LOCK_SECONDS
+        with ExitStack() as stack:
+            with suppress(OSError):
+                if "://" not in self.location:
+                    stack.callback(os.close, folder := os.open(self.location, os.O_RDONLY))
+                    while time.monotonic() < deadline:
+                        with suppress(BlockingIOError):
+                            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                            break
+                        time.sleep(0.01)
+            yield
+
+    def _add(self, index: str, study: str, sealed: bytes) -> None:
         self._write(f"{study}.offer", sealed)
+        # Read after the upload, which leaves another command little time to change it.
+        listed = self._listed(index) or {}
+        entries = [*(each for each in listed.items() if each[0] != study), (study, checksum(sealed))][-MAX_STUDIES:]
         self._write(index, "".join(f"{name} {sha256}\n" for name, sha256 in entries).encode())
 
     def _to_extend(self, index: str) -> dict[str, str]:

@@ -62,17 +62,20 @@ def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry
 
 
 def deliver(folder: SiteFolder, site: Site) -> None:
-    """Raises OfferError if the command fails, and OSError. The next call then begins with the same event."""
-    file, entries, last = folder.root / "notified", folder.entries(), ""
+    """Raises OfferError if the command fails, and OSError. The next call then begins with the same event. All keys are
+    kept, because a journal that was restored or begun anew gets its entries back in another order."""
+    file, entries, told = folder.root / "notified", folder.entries(), set[str]()
     with suppress(FileNotFoundError):
-        last = file.read_text(encoding="utf-8", errors="replace")
-    first = next((number + 1 for number, entry in enumerate(entries) if entry.key == last), 0)
-    for number, entry in enumerate(entries[first:], first):
+        told = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
+    for number, entry in enumerate(entries):
+        if entry.key in told:
+            continue
         # Written first, so that a full disk does not make the command run again and again.
-        write_private(file, (entries[number - 1].key if number else "").encode())
+        write_private(file, "\n".join(sorted(told)).encode())
         if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
             _run(site.spec.notify, json.dumps(event) + "\n", folder)
-        write_private(file, entry.key.encode())
+        told.add(entry.key)
+        write_private(file, "\n".join(sorted(told)).encode())
 
 
 def _run(command: Sequence[str], event: str, folder: SiteFolder) -> None:

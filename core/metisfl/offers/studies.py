@@ -74,6 +74,12 @@ class Work(Enum):
     """Tell the controller that the site takes no part."""
 
 
+def check_follows(message: Offer | Withdrawal, last: datetime) -> None:
+    """Raises OfferError unless the message was issued after the last one about its study."""
+    if message.issued <= last:
+        raise OfferError(f"it is a replay: this site has a later offer or withdrawal, of {last:%Y-%m-%d %H:%M} UTC")
+
+
 class Received(SpecModel):
     """The newest offer of a study."""
 
@@ -87,7 +93,7 @@ class Received(SpecModel):
     earlier_checksums: list[str] | None = None
     withdrawn: AwareDatetime | None = None
     used_up: AwareDatetime | None = None
-    """The time of a decision that no longer lets the study run, because it has ended or was withdrawn since."""
+    """The time of a decision that no longer lets the study run: it has ended, changed or been withdrawn since."""
 
     asked_again: AwareDatetime | None = None
     """The time of the last offer that did not just renew a current one."""
@@ -99,8 +105,9 @@ class Received(SpecModel):
 
     def followed_by(self, message: Offer | Withdrawal, checksum: str) -> Received:
         """Raises OfferError if the message must not replace the last one."""
-        if message.issued <= (last := self.withdrawn or self.offer.issued):
-            raise OfferError(f"it is a replay: this site has a later offer, of {last:%Y-%m-%d %H:%M} UTC")
+        # On a full disk, only the time of a withdrawal is kept, and it is read again.
+        if not (isinstance(message, Withdrawal) and message.issued == self.withdrawn):
+            check_follows(message, self.withdrawn or self.offer.issued)
         earlier = [*(self.earlier_checksums or ()), self.checksum][-_KEPT_CHECKSUMS:]
         seen = self.model_copy(update={"checksum": checksum, "earlier_checksums": earlier})
         if isinstance(message, Withdrawal):
@@ -182,8 +189,8 @@ class Study:
     @property
     def is_approved(self) -> bool:
         """Whether an offer of the study can run without another approval, now or when it is sent again."""
-        decision, received, progress = self.decision, self.received, self.progress
-        if decision is None or decision.state in REJECTED or decision.at == received.used_up:
+        decision, received, progress = self.in_force, self.received, self.progress
+        if decision is None or decision.state in REJECTED:
             return False
         ended = progress is not None and (progress.decided, progress.state) == (decision.at, State.ENDED)
         return not (ended or received.withdrawn or received.cleaned)
@@ -214,13 +221,14 @@ class Study:
         """What a steward should know besides the state. It can quote the learner's errors."""
         state, result = self.state(now, served=served), self.result
         if self._is_untold:
-            return "the coordinator has not been told"
+            return "the coordinator has not been told" + ("; its files were removed" if self.received.cleaned else "")
         if self.received.cleaned:
             return "its files were removed" + (", so only a new run can continue it" if state is State.WAITING else "")
         if state in REJECTED:
             return ""
-        if state is State.WAITING and self.decision and self.decision.at == self.received.used_up:
-            return "it was offered again after its end"
+        if state is State.WAITING and self.decision and self.decision.digest == self.offer.digest:
+            has_ended = self.progress is not None and self.progress.state in FINAL
+            return f"it was offered again after {'its end' if has_ended else 'a withdrawal or a change'}"
         if state is State.WAITING and self.decision:
             return f"the offer has changed since it was {self.decision.state}"
         if result is None or state is not result.state:
@@ -279,12 +287,11 @@ class Study:
         return len(beginning) >= SHORT_DIGEST and self.offer.digest.startswith(beginning.lower())
 
     def after(self, message: Offer | Withdrawal, checksum: str) -> Received:
-        """A renewed offer keeps its approval, unless the study is in FINAL or was withdrawn. Raises OfferError."""
-        received, decision, result = self.received.followed_by(message, checksum), self.in_force, self.result
-        if decision is None and self.received.withdrawn:
-            decision = self.decision
+        """A renewed offer keeps its approval, unless the study is in FINAL, or was withdrawn or changed meanwhile.
+        Raises OfferError."""
+        received, decision, result = self.received.followed_by(message, checksum), self.decision, self.result
         ended = result is not None and result.state in FINAL and message.issued > (result.since or result.decided)
-        is_over = ended or self.received.withdrawn is not None
+        is_over = ended or self.received.withdrawn is not None or self.in_force is None
         if isinstance(message, Offer) and is_over and decision is not None and decision.state not in REJECTED:
             return received.model_copy(update={"used_up": decision.at})
         return received

@@ -2,6 +2,7 @@
 
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -69,3 +70,20 @@ def test_an_inbox_that_has_moved_does_not_look_empty(staged):
     stage.receive("one")
     (stage.root / "inbox" / SITE).rename(stage.root / "elsewhere")
     assert f"{SITE}/index is not found" in stage.command("list")
+
+
+def test_commands_take_turns_in_a_folder(tmp_path):
+    inbox, studies = Inbox(str(tmp_path), "a"), [f"study-{number}.00000001" for number in range(8)]
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda study: inbox.put(study, study.encode()), studies))
+    assert all(inbox.has(study, study.encode()) for study in studies)
+
+
+@pytest.mark.parametrize(("index", "options"), [("index", []), ("studies", []), ("studies", ["--withdraw"])])
+def test_the_coordinator_reads_that_another_command_has_overwritten_an_entry(staged, monkeypatch, index, options):
+    stage, put = staged(), Inbox.put
+    stage.receive("one")
+    before = (file := stage.root / "inbox" / SITE / index).read_bytes()
+    monkeypatch.setattr(Inbox, "put", lambda *arguments, **more: put(*arguments, **more) or file.write_bytes(before))
+    printed = stage.metisfl("offer", stage.root / "one", *stage.where(), *options, status=1)
+    assert f"for {SITE}; run this one again" in printed

@@ -35,7 +35,7 @@ def test_every_state_is_true_after_any_commands_and_faults(staged, seed):
     for _ in range(120):
         study = stage.folder.study(chance.choice(studies).key)
         fact, before = facts[study.id], stage.state(study)
-        faults = ["renew", "change", "withdraw", "network", "complete", "break", "disk", "kill"]
+        faults = ["renew", "change", "change back", "withdraw", "network", "complete", "break", "disk", "kill"]
         action = chance.choice([*COMMANDS, "approve", "approve", "resume", "renew", *faults])
         if action in COMMANDS:
             try:
@@ -55,18 +55,22 @@ def test_every_state_is_true_after_any_commands_and_faults(staged, seed):
             stage.down ^= {study.id}
         elif action in ("complete", "break") and study.id in stage.learning():
             (stage.complete if action == "complete" else stage.broken).add(study.id)
+        elif action == "withdraw":
+            deliver(stage, Withdrawal(withdrawn=study.id, site=SITE, issued=datetime.now(UTC)))
+            fact.withdrawn = True
         elif stage.is_full:
             stage.is_full = False
         elif action == "disk":
             stage.is_full = True
         elif action == "kill":
             stage.restart()
-        elif action == "withdraw":
-            deliver(stage, Withdrawal(withdrawn=study.id, site=SITE, issued=datetime.now(UTC)))
-            fact.withdrawn = True
-        elif action in ("renew", "change"):
+        elif action in ("renew", "change", "change back"):
+            if action == "change back":
+                deliver(stage, renewed(study.offer, rounds=study.offer.terms.rounds + 1))
             deliver(stage, renewed(study.offer, rounds=study.offer.terms.rounds + (action == "change")))
-            if action == "change" or (before not in REJECTED and (fact.withdrawn or before in FINAL)):
+            if action == "change" or (
+                before not in REJECTED and (fact.withdrawn or before in FINAL or action != "renew")
+            ):
                 fact.last = None
             fact.withdrawn = False
         stage.settle(7)

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from metisfl.offers import journal, notices
+from metisfl.offers.inbox import Inbox
 from metisfl.offers.studies import Decision, Progress, Received, State
 from metisfl.sites.ledger import LedgerFile
 from tests.integration.offers.consortium import LEARNER
@@ -45,7 +46,8 @@ def test_revoking_reaches_each_automatic_approval_that_could_still_run(staged, m
     else:
         stage.command("pause", "two")
         stage.command("resume", "two")
-    assert "two: revoked" in stage.command("revoke", "one")
+    # A change has already ended the approval.
+    assert ("two: revoked" in stage.command("revoke", "one")) == (meanwhile != "changed")
     stage.send("two")
     stage.service.attend()
     stage.settle()
@@ -194,3 +196,85 @@ def test_a_withdrawal_names_the_sites_that_it_has_not_reached(staged):
     cards = stage.root / "cards"
     (cards / "site-b.pub").write_text((cards / f"{SITE}.pub").read_text().replace(SITE, "site-b"))
     assert "it is not withdrawn from site-b" in stage.send("one", "--withdraw")
+
+
+@pytest.mark.parametrize(("approval", "event"), [("EachStudy", "waiting"), ("KnownCode", "approved")])
+def test_an_offer_that_changes_back_needs_a_new_approval(staged, told, approval, event):
+    stage = staged(notify=["true"], approval=approval)
+    stage.accept(study := stage.receive("one"))
+    with_other_code(stage, lambda: stage.send("one"))
+    stage.send("one")
+    stage.settle()
+    assert stage.learning() == {}
+    assert "offered again after a withdrawal or a change" in stage.command("list")
+    stage.service.attend()
+    assert (told, stage.state(study)) == ([event], event)
+
+
+def test_a_withdrawal_stops_its_study_on_a_full_disk_and_is_recorded_later(staged, told):
+    stage = staged(notify=["true"])
+    stage.accept(study := stage.receive("one"))
+    stage.settle()
+    stage.is_full = True
+    stage.send("one", "--withdraw")
+    stage.settle()
+    assert stage.learning() == {}
+    stage.restart()
+    stage.settle()
+    assert (stage.learning(), stage.state(study)) == ({}, State.WITHDRAWN)
+    stage.is_full = False
+    assert "refused" not in stage.command("list")
+    assert [file.name for file in (stage.folder.root / "offers").iterdir()] == ["one.json"]
+    stage.service.attend()
+    stage.send("one")
+    assert (told, stage.state(study)) == (["withdrawn"], State.WAITING)
+
+
+def test_an_offer_that_was_withdrawn_before_the_site_saw_it_cannot_be_replayed(staged):
+    stage = staged()
+    stage.prepare("one")
+    stage.metisfl("offer", stage.root / "one", *stage.where())
+    inbox = Inbox(str(stage.root / "inbox"), SITE)
+    (study,), offered = inbox.ids("one"), inbox.get("one")
+    stage.send("one", "--withdraw")
+    assert "refused" not in stage.command("list")
+    inbox.put(study, offered)
+    assert "it is a replay" in stage.command("list")
+    assert stage.folder.names() == []
+    stage.send("one")
+    assert stage.state(stage.folder.study("one")) is State.WAITING
+
+
+@pytest.mark.parametrize(
+    ("damaged", "options", "expected"),
+    [
+        ("decisions/one.json", ["--withdraw"], State.WITHDRAWN),
+        ("offers/one.json", ["--withdraw"], State.WITHDRAWN),
+        (journal.FILE, [], State.WAITING),
+    ],
+)
+def test_what_arrives_while_a_file_is_damaged_is_read_once_that_is_restored(staged, damaged, options, expected):
+    stage, refused = staged(), set()
+    stage.accept(study := stage.receive("one"))
+    backup = (file := stage.folder.root / damaged).read_bytes()
+    file.write_bytes(b"x" + backup)
+    with_other_code(stage, lambda: stage.metisfl("offer", stage.root / "one", *stage.where(), *options))
+    assert list(stage.folder.fetch(stage.folder.settings(), refused))
+    file.write_bytes(backup)
+    assert not list(stage.folder.fetch(stage.folder.settings(), refused))
+    assert stage.state(study) is expected
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_a_restored_journal_neither_repeats_nor_loses_an_event(staged, told, kept):
+    stage = staged(notify=["true"])
+    for name in ("b", "c", "a"):
+        stage.receive(name)
+    stage.service.attend()
+    stage.receive("new")
+    file = stage.folder.root / journal.FILE
+    file.write_text("".join(file.read_text().splitlines(keepends=True)[:kept]))
+    stage.service.attend()
+    stage.folder.record(*stage.folder.names())
+    stage.service.attend()
+    assert told == ["waiting"] * 4
