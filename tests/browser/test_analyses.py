@@ -109,7 +109,8 @@ def test_a_downloaded_curve_says_what_is_merged_rounded_and_withheld(browser, re
     for each in (
         "Follow-up (days)",
         f"died ({MARKUP}\ufffd)",
-        "Still at risk 90 70 40–50",
+        "At risk after each time 90 70 40–50",
+        "leave out the rows that end exactly at that time",
         "median 200 (95 % CI 150 to not reached)",
         "median withheld",
         "11 events are merged into one step",

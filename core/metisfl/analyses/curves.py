@@ -50,8 +50,9 @@ class Estimate:
         self._shows_events = not self._small([self._ended[-1], self._lost[-1]]).any()
         self._shown = self._shown_cells()
         by_priority = sorted(self._shown, key=lambda cell: cell not in chosen)
-        # A chosen time without an estimate gets a narrower range at risk if its censored rows may be told.
-        by_priority += [cell for cell in chosen if self._remaining[cell] >= min_count]
+        # A chosen time without an estimate gets a narrower range at risk if its censored rows may be told. Others must
+        # be censored later: a reader can infer that enough rows remain, which would otherwise count the last events.
+        by_priority += [cell for cell in chosen if self._lost[-1] - self._lost[cell] >= min_count]
         self._with_lost = set(spaced(self._lost, by_priority, min_count) if self._shows_events else ())
         self._with_risk = self._with_lost & set(self._shown)
 

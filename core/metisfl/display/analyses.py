@@ -164,7 +164,7 @@ def _survival(result: SurvivalResult) -> Iterator[str]:
     for name, test in (("log-rank test", result.log_rank), ("stratified by site", result.stratified_log_rank)):
         if test is not None:
             yield f"{name}: {_test(test)}"
-    titles = [group, time, "survival (95 % CI)", "still at risk"]
+    titles = [group, time, "survival (95 % CI)", "at risk after it"]
     if chosen := [_survival_at(curve, each) for curve in result.curves for each in _chosen_and_last(curve)]:
         yield from _table(titles, chosen)
         if any(not row[2][0].isdigit() or not row[3].isdigit() for row in chosen):

@@ -138,6 +138,15 @@ def test_a_time_before_the_last_few_events_has_bounds():
     assert at.at_risk_most - at.at_risk_least >= 10
 
 
+def test_a_range_at_risk_does_not_count_the_last_events():
+    """The last point shows that 11 rows or more remain at 200. "At most 12" would leave one event before it."""
+    times = [50] * 30 + [150] * 15 + [160] + [201] * 11
+    frame = pd.DataFrame({"time": times}).eval("died = 1.0 * (time != 150)")
+    (curve,) = run(frame, **CURVES | {"by": None}, times=["100", "200"]).curves
+    at = curve.at_times[1]
+    assert (curve.points[-1].survival, at.survival, at.at_risk_least, at.at_risk_most) == (0, None, 0, 27)
+
+
 @pytest.mark.parametrize("long_times", [2, 200])
 def test_long_times_do_not_hide_that_most_events_share_a_step(long_times):
     frame = patients().eval("time = time / 365.25")

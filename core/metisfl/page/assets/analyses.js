@@ -121,7 +121,7 @@ function survivalView(result, name) {
     [columnTitle(result, result.time), ({ time }) => number(time, 6)],
     ["survival (95 % CI)", survivalText],
     ...others,
-    ["still at risk", riskText],
+    ["at risk after it", riskText],
   ], items);
   const caption = survivalCaption(result);
   return [

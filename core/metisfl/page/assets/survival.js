@@ -37,7 +37,7 @@ export function drawSurvival(result, width) {
   if (times.length) {
     const rows = result.curves.map((curve) => [knownText(curve.rows), ...times.map((_, index) => riskText(curve.atTimes[index] ?? {}))]);
     const places = [0, ...times].map(x), columns = roomyColumns(places, rows, width);
-    parts.push(plotText("Still at risk", 0, line, { bold: true }));
+    parts.push(plotText("At risk after each time", 0, line, { bold: true }));
     rows.forEach((texts, index) => {
       line += LINE_HEIGHT + 1;
       parts.push(svgElement("g", { class: "at-risk" }, plotSeries(index, seriesLine(index, `M0 ${line - 4.5}h24`)),
@@ -63,6 +63,7 @@ export function survivalCaption({ curves, minCount, timeStep, medianStep, times 
     timeStep !== 1 && `Times are rounded up to multiples of ${timeStep}.`,
     hasMedians && medianStep > 0 && `Medians are rounded up, and their intervals outwards, by at most ${medianStep}.`,
     hasMedians && medianStep === undefined && minCount > 1 && "Medians are rounded up.",
+    times?.length && "Numbers at risk begin with all rows. Later ones leave out the rows that end exactly at that time, which R includes.",
     hidesRisk && `A range or a dash stands for a number at risk that would reveal a count below ${minCount}.`,
   ].filter(Boolean).join(" ");
 }
