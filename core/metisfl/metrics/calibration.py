@@ -16,7 +16,7 @@ BINS = 10
 AT_MOST = "calibration_at_most"
 """The metric with `upper_bound`. It is an ordinary one, which controllers of every release accept."""
 
-_TOLERANCE = 0.01
+TOLERANCE = 0.01
 """Merging may change the error by so much without a warning."""
 
 _Sums: TypeAlias = NDArray[np.float64]
@@ -64,7 +64,7 @@ def hides_error(exact: _Sums, sent: _Sums) -> bool:
     If this holds at no site, the error of all sites is within the tolerance, whatever their other sums are."""
     examples, risks, events = np.split(exact, 3)
     _, sent_risks, sent_events = np.split(sent, 3)
-    return bool(np.abs(risks - events - sent_risks + sent_events).sum() > _TOLERANCE * examples.sum())
+    return bool(np.abs(risks - events - sent_risks + sent_events).sum() > TOLERANCE * examples.sum())
 
 
 def upper_bound(exact: _Sums) -> float:

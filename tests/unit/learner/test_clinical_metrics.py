@@ -104,7 +104,7 @@ def test_the_error_of_merged_bins_is_right_or_an_upper_bound_also_behind_an_aggr
     for found in map(combined_metrics, (reports, [group, *reports[2:]])):
         if min(sizes) == 130:
             assert found["calibration"].value == found["calibration_at_most"].value
-            assert right - 0.002 < found["calibration"].value < right + 0.04
+            assert right <= found["calibration"].value < right + 0.04
         else:
             assert found.keys() == {"calibration"}
             assert found["calibration"].value == pytest.approx(right, abs=0.01)

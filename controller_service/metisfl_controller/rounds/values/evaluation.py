@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from metisfl.metrics.calibration import AT_MOST
+from metisfl.metrics.calibration import AT_MOST, TOLERANCE
 from metisfl.metrics.pooled import CALIBRATION, Sums, total_of, values_of
 from metisfl.metrics.private import NOISY_COUNTS, NoisyCounts
 from metisfl_controller.rounds.values.tasks import TaskId
@@ -86,9 +86,12 @@ def combined_metrics(reports: Collection[EvaluationReport]) -> dict[str, Mean]:
 
 
 def _calibration_bound(reports: Iterable[EvaluationReport]) -> Mean:
-    """The mean of the learners' own errors. It replaces the error of merged bins, which would flatter the model."""
+    """The mean of the learners' own errors. It replaces the error of merged bins, which would flatter the model.
+    A learner that sends no bound may have changed its error by the tolerance."""
     own = (
-        EvaluationReport(_weight(report, CALIBRATION), {CALIBRATION: error})
+        EvaluationReport(
+            _weight(report, CALIBRATION), {CALIBRATION: error if AT_MOST in report.metrics else error + TOLERANCE}
+        )
         for report in reports
         if CALIBRATION in report.sums and (error := report.own_metrics.get(CALIBRATION)) is not None
     )
