@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 
@@ -38,6 +39,11 @@ def sync_data(descriptor: int) -> None:
 def reserve(descriptor: int, size: int) -> None:
     """Set the size of a new file. On Linux, this reserves the disk space and raises OSError if there is not enough."""
     if sys.platform == "linux":
+        # ext4 takes all free blocks before it fails, and until they are freed, every other write to the disk fails.
+        # File systems without a size report no blocks at all.
+        disk = os.fstatvfs(descriptor)
+        if disk.f_blocks and size > disk.f_bavail * disk.f_frsize:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         os.posix_fallocate(descriptor, 0, size)
     else:
         os.ftruncate(descriptor, size)

@@ -231,6 +231,12 @@ def test_a_full_disk_is_an_oserror_and_leaves_nothing(tmp_path: Path, monkeypatc
     assert open_descriptors(tmp_path) == 0
 
 
+def test_more_than_the_free_space_is_refused_without_filling_the_disk(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(os, "posix_fallocate", lambda *_: pytest.fail("this would take all free blocks for a moment"))
+    with pytest.raises(OSError, match="No space left"):
+        MappedFile(tmp_path, 2**60)
+
+
 def test_a_model_without_bytes_can_be_mapped(tmp_path: Path) -> None:
     buffer = mapped_zeros(tmp_path, 0)
     assert buffer.size == 0
