@@ -151,7 +151,7 @@ CKKS = {"privacy": {"secureAggregation": {"type": "Ckks"}}}
 )
 def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code: str, options: tuple) -> None:
     if spec is CKKS:
-        pytest.importorskip("tenseal")
+        pytest.importorskip("_sealapi_cpp")  # Importing `tenseal` can abort this process.
     names = "abc" if spec is CKKS else "ab"
     run = study.run(names, code=code, **spec)
     sites = {site: study.join(site, *options, code=code) for site in names}

@@ -189,7 +189,7 @@ def with_tutorial(group, **changes):
 
 
 def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):
-    pytest.importorskip("tenseal")
+    pytest.importorskip("_sealapi_cpp")  # Importing `tenseal` can abort this process.
     group = consortium(SITES)
     key = group.root / "model.key"
     group.metisfl("key", "new", "-o", key)
