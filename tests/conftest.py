@@ -6,6 +6,7 @@ A fresh machine must not fail by the luck of a draw on a change that has nothing
 anew each time, and what they find becomes an example of its own.
 """
 
+import gc
 import importlib
 import multiprocessing
 import os
@@ -25,6 +26,19 @@ settings.load_profile("ci" if os.environ.get("CI") else "local")
 # A shell lets what it starts in the background ignore SIGINT, and so would every process that a test starts.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Collecting the tests creates a million objects that stay. Each full garbage collection would take a second to
+    visit them, and a learner starts one after every failed task."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(trylast=True)  # after `-m` has deselected tests
