@@ -24,7 +24,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image simulation benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters keras-adapter flower-adapter tracking frameworks ray processes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks ray processes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -114,13 +114,15 @@ format: $(READY) ## Format the code
 unit: $(READY) ## Unit tests only
 	$(BIN)/python -m pytest -m "not slow" tests/unit
 
-adapters: main-adapters keras-adapter flower-adapter ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
+adapters: main-adapters jax-adapter keras-adapter flower-adapter ## Test the adapters for JAX, Keras, Lightning, Transformers and Flower
 
 main-adapters: $(ADAPTERS)
-	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/frameworks/test_transformers*.py tests/frameworks/test_fine_tuning.py \
+	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_transformers*.py tests/frameworks/test_fine_tuning.py \
 		tests/frameworks/test_lightning.py tests/frameworks/test_private_training.py \
-		$(patsubst %,tests/conformance/test_%.py,jax lightning transformers) \
-		tests/conformance/test_numpy.py tests/conformance/test_sklearn.py
+		$(patsubst %,tests/conformance/test_%.py,lightning transformers numpy sklearn)
+
+jax-adapter: $(ADAPTERS)
+	$(BIN)/python -m pytest -m "not slow" tests/frameworks/test_jax.py tests/conformance/test_jax.py
 
 # Keras runs on PyTorch here, which is installed anyway: TensorFlow takes 1.4 GB.
 keras-adapter: $(ADAPTERS)
