@@ -318,7 +318,10 @@ class Table:
     def player(self, name: str, arrays: Arrays = MODEL, frozen: Sequence[str] = ("steps",)) -> Player:
         """A learner on a connection of its own; `name` is its id."""
         group, _, ordinal = name.rpartition("-")
-        channel = grpc.aio.insecure_channel(self.grpc, options=rpc.CHANNEL_OPTIONS)
+        # gRPC shares connections among channels with the same address and options, also the failed ones of an earlier
+        # test whose controller had this port.
+        own = ("tests.name", os.environ.get("PYTEST_CURRENT_TEST", ""))
+        channel = grpc.aio.insecure_channel(self.grpc, options=(*rpc.CHANNEL_OPTIONS, own))
         self.channels.append(channel)
         return Player(channel, group, int(ordinal), arrays, frozen)
 
