@@ -4,6 +4,10 @@
 
 Sites are simulated in one process, with the product's questions, noise, budgets and private steps. `epsilon` needs
 `pip install dp-accounting`. The data has seeds, and the noise has none, so figures vary a little.
+
+In `scaling`, each site has 2,000 rows, of which it trains on 1,600. There are 20 log-normal columns, whose declared
+`max` is two to four times their 99.99th percentile. A logistic regression is trained for ten rounds of one epoch, with
+batches of 200 and the best of six learning rates. The AUC is that on 20,000 other rows.
 """
 
 from __future__ import annotations

@@ -45,6 +45,11 @@ class TaskCancelled(BaseException):
     """The controller does not need this task's result any more. Do not catch it.
 
     It is not an Exception, so that `except Exception` in a learner's code does not catch it.
+
+    If the code has not returned 20 seconds after its task was cancelled, the log shows its stack, and the federation
+    continues without this learner. After half an hour (parameter `cancelSeconds`), the learner ends with exit status 7.
+    If the task had already run for longer than that, the learner waits for as long as it had run. Code that holds
+    Python's global interpreter lock also stops the heartbeats, and such a process has to be killed.
     """
 
 
@@ -402,6 +407,18 @@ class Learner(ABC):
     An instance is created after the controller has sent the learner's parameters and its partition of the data. All
     methods are called in the same thread, one after the other. If `train` or `evaluate` raises an exception other than
     TaskCancelled, the task has no result. After three consecutive tasks that fail, the process ends with a message.
+
+    The constructor and `initial_weights` may take up to an hour.
+
+    The state directory has two checkpoints of what adapters, codecs and SCAFFOLD keep between rounds: the newest one,
+    and the one from before that round. With protocol Asynchronous, it has three.
+
+    - If an update is late or lost, the learner continues with the state after that training. The control variate and
+      TopK's residual change only if the update was accepted.
+    - If the federation is restored from an archive, a site that still has its state directory continues with a copy of
+      its state. Control variates start at zero.
+    - If the federation returns to a round before both checkpoints, the learner takes the personal tensors and the
+      baseline from the older one. It resets all other state, and warns with `LearnerStateAhead`.
     """
 
     framework: ClassVar[str] = "numpy"

@@ -5,6 +5,10 @@ For example:
     metrics = PooledMetrics(["f1", "recall"])
     metrics.add_classes(targets, predicted, classes=2)
     return Evaluation(len(targets), {"loss": loss}, sums=metrics.sums)
+
+Adapters leave out labels that the loss ignores, and negative class indices. Class and sample weights do not apply, but
+Keras leaves out targets with a weight of 0. scikit-learn has no `perplexity`. Scores in the same bin count as ties in
+`auc`, so it is inexact while a model gives all examples nearly the same score.
 """
 
 from __future__ import annotations

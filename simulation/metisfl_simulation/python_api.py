@@ -51,6 +51,10 @@ def simulate(
     `population` is a population file, or the same as a dictionary. `workers` and `ray` are the options of `metisfl
     simulate`. With `training=False`, the result has neither metrics nor a model. The other arguments, and the errors,
     are those of `metisfl.run`.
+
+    When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
+    uninterrupted run. A Flower client must set `train_examples`, from which its simulated time is computed. With
+    `training.steps` or protocol SemiSynchronous, it trains one epoch in each task.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

@@ -5,6 +5,10 @@ What a failed scenario has left stays in a folder that is named.
 Seeds from 200 on also determine a selection policy, and whether one learner is an aggregator. In that case, faults also
 affect the aggregator's group. `test_masks.py` causes each kind of fault at each step of a round with masks and with
 CKKS. Seeds from 300 on are swarms, with a fault at the moment when a learner is asked to merge or has merged.
+
+A seed determines a federation and up to three faults: a process is killed or stopped, a connection is cut or stalls, or
+the controller's disk fails. Versions must have no gaps and never change. No update may count twice, and no accepted
+update may be missing.
 """
 
 from __future__ import annotations

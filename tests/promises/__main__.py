@@ -15,6 +15,8 @@ To add a field of the policy, give it values in `POLICY`, draw requests that vio
 To add a message or a field of one, draw it in `draws.py` if the controller sends it. If the site sends it, list it in
 the oracle's `FIELDS`, and extend the promises that apply to it. A new call needs a method in `controller.py`. Tests
 compare all these lists with the policy's schema and the protocol, and fail until they are complete.
+
+The frameworks' adapters, CKKS, identity keys and interrupted transfers are not covered here. They have their own tests.
 """
 
 import asyncio

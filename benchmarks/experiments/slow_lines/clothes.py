@@ -2,6 +2,8 @@
 
 The sites' shares of each class follow Dirichlet(0.3). The 10,000 test images are divided evenly. Parameter: `seed`, for
 the shares and the initial model.
+
+In each round, four sites take 30 steps of SGD on 32 images each. The measurements use the seeds 0, 1 and 2.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 The texts are those of the installed Debian and Python. To save time, the model only keeps the embeddings and outputs of
 the tokens that occur in them. Parameters: `data`, the folder that `prepare` has filled, and `seed`, for the order of
 the examples.
+
+The texts have 3,516 different tokens. A round has three steps of AdamW on 128 tokens. The loss is that of 1,536
+held-out tokens.
 """
 
 from __future__ import annotations

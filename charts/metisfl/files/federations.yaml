@@ -455,7 +455,9 @@ spec:
                     maxLength: 2000
                     pattern: ^https?://[^\s/?#@]{1,253}(/[^\s#]*)$
                     type: string
-                    description: Address of a safetensors file, with http or https. Requires sha256.
+                    description: Address of a safetensors file, with http or https. Requires sha256. The download is resumed
+                      and retried, and uses the controller's https_proxy, http_proxy, all_proxy and no_proxy. If the server
+                      compresses the response, sha256 is that of the decoded file.
                   sha256:
                     maxLength: 64
                     pattern: ^[0-9a-f]{64}$
@@ -666,7 +668,8 @@ spec:
                         type: string
                         description: 'What happens to learners that are still training when the round closes. Drop: they stop
                           and take part in the next round. NextRound: they continue, and their updates count in the next round
-                          with full weight; an update that misses that round too is dropped. Default: Drop.'
+                          with full weight; an update that misses that round too is dropped. A learner that takes more than
+                          twice as long as a round never contributes with either value. Default: Drop.'
                       overlap:
                         type: boolean
                         description: 'Each learner trains for the next round while its update and the next version are transferred.
@@ -679,7 +682,8 @@ spec:
                     properties:
                       lambda:
                         description: 'Training time of a round, as a multiple of the time that the slowest learner needs for
-                          one epoch. Default: 1.'
+                          one epoch. The time is at most roundDeadlineSeconds. A learner trains for one epoch in its first
+                          round, and after a restart of the controller. Default: 1.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
@@ -800,7 +804,8 @@ spec:
                       RoundRobin: a fixed number of learners, in turn. PowerOfChoice: the learners with the highest loss among
                       candidates drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner
                       group. Poisson: each learner is drawn independently and in secret; only for privacy.differentialPrivacy
-                      with unit Learner. Custom: your own class.'
+                      with unit Learner. Custom: your own class. A restarted controller selects the same learners again, except
+                      with Poisson. PowerOfChoice can also differ, because only the metrics of training are then known.'
                   random:
                     description: Required for type Random.
                     properties:
@@ -847,7 +852,8 @@ spec:
                         type: integer
                       metric:
                         description: 'Name of the metric, as reported by the learner''s `evaluate` or `train`. It must be
-                          lower for better models. Default: loss.'
+                          lower for better models. The last value that a learner reported counts, regardless of its age. Learners
+                          without one are selected first. Default: loss.'
                         maxLength: 63
                         minLength: 1
                         pattern: ^[A-Za-z_][A-Za-z0-9_]*$
@@ -992,7 +998,8 @@ spec:
                     properties:
                       localMomentum:
                         default: '0'
-                        description: Momentum of the learners' SGD, at least 0 and below 1.
+                        description: Momentum of the learners' SGD, at least 0 and below 1. FedProx's term is left out of
+                          the normalisation, which is a good approximation if proximalMu · learningRate · steps is small.
                         maxLength: 24
                         pattern: ^(0(\.[0-9]{1,12})?|[0-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
@@ -1279,7 +1286,9 @@ spec:
                       fraction:
                         default: '0.1'
                         description: Fraction of the values to send, above 0 and at most 1, as a decimal string. 0.01 is suitable
-                          for large models.
+                          for large models. All trainable tensors of one dtype compete, so layers with small updates may be
+                          left out for some rounds. The unsent rest takes the memory of up to two more models, or four without
+                          a state directory. Losing it costs some accuracy for a few rounds.
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
@@ -1617,6 +1626,8 @@ spec:
                         learners:
                           description: Number of learners of each aggregator. They divide its partition of the data. The group's
                             other fields, such as resources, describe these learners, and replicas is the number of aggregators.
+                            With protocol Asynchronous, the updates of 1 % of them, and at least one, complete a round of
+                            the group.
                           maximum: 10000
                           minimum: 1
                           type: integer
@@ -2339,7 +2350,7 @@ spec:
                     description: 'Destination: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix (the name of
                       the account is in the Secret), abfss://container@account.dfs.core.windows.net/prefix or file:///path.
                       Models are written to a folder in it that is named after the federation. Put credentials in the Secret,
-                      not in the URL.'
+                      not in the URL. The line to the store must carry at least 64 KiB/s.'
                     maxLength: 1024
                     pattern: ^((s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]{0,1000}|abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]{0,700})?)$
                     type: string
@@ -2371,8 +2382,9 @@ spec:
                 - url
                 type: object
               tracking:
-                description: 'Send metrics to experiment trackers. Rounds do not wait for them. For example: {mlflow: {url:
-                  ''http://mlflow.mlops:5000'', experiment: digits}}'
+                description: 'Send metrics to experiment trackers. Rounds do not wait for them. A tracker that is added later
+                  also gets the earlier rounds. A federation that continues from an archive appears as a new run, with its
+                  whole history. For example: {mlflow: {url: ''http://mlflow.mlops:5000'', experiment: digits}}'
                 properties:
                   mlflow:
                     description: An MLflow tracking server. The federation becomes one run.
@@ -2400,6 +2412,9 @@ spec:
                         required: *id006
                         type: object
                         description: Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
+                          MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH
+                          and MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. Its plugins for authentication and AWS
+                          signatures are not supported.
                     required:
                     - url
                     type: object

@@ -21,4 +21,7 @@ bundles, `core/metisfl/formats.py` has a function that converts the previous for
 SQLite runs with `synchronous=EXTRA`, which also syncs the removal of the journal. With `FULL`, a disk that becomes
 read-only could undo the last commit. One transaction names a version's file and that of the rule's state, so after a
 restart, the moments of a server optimiser always belong to the model.
+
+After a restart, the newest version is evaluated again, in case its metrics were not checked against the target. Updates
+that are based on a version that the controller does not have, for example after a restore from a backup, are discarded.
 """

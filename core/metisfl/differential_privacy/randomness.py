@@ -1,4 +1,8 @@
-"""Random numbers that nobody can predict or reproduce, for noise and for sampling."""
+"""Random numbers that nobody can predict or reproduce, for noise and for sampling.
+
+With PyTorch or JAX on a GPU that has float64, the CPU only draws 32 bytes for each value with AES, because the
+generators of GPUs are not cryptographic. The GPU computes the noise from them.
+"""
 
 from __future__ import annotations
 

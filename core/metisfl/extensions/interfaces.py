@@ -78,7 +78,13 @@ class Extension:
 
 
 class Aggregation(Extension, ABC):
-    """An aggregation rule, for `spec.aggregation.rule: Custom`."""
+    """An aggregation rule, for `spec.aggregation.rule: Custom`.
+
+    `self.parameters` has the strings of `custom.parameters`, and `self.round` the round. `self.random` is a NumPy
+    generator that depends only on `custom.seed` and the round. Arrays that your code creates do not count towards
+    `memoryBudget`, so leave room for them in the pod's limit. An error ends the federation with the reason
+    `AggregationFailed`.
+    """
 
     def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
         super().__init__(parameters, round, seed)
@@ -96,8 +102,16 @@ class Aggregation(Extension, ABC):
 
 
 class Selection(Extension, ABC):
-    """A selection policy, for `spec.selection.type: Custom`."""
+    """A selection policy, for `spec.selection.type: Custom`.
+
+    It has `parameters`, `round` and `random`, as an Aggregation does. An error ends the federation with the reason
+    `SelectionFailed`.
+    """
 
     @abstractmethod
     def select(self, candidates: Sequence[Candidate], count: int) -> Iterable[Candidate]:
-        """Exactly `count` different candidates. `candidates`: at least `count`, in the order of their names."""
+        """Exactly `count` different candidates. `candidates`: at least `count`, in the order of their names.
+
+        `count` is `custom.learners` plus the protocol's `overSelect`, and at most the number of candidates. If a round
+        needs replacements, the method is called again with the learners that are not in the round.
+        """

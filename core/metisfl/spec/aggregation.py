@@ -42,7 +42,8 @@ class FedNovaSpec(SpecModel):
     """What FedNova must know of local training."""
 
     local_momentum: DecimalBelowOne = "0"
-    """Momentum of the learners' SGD, at least 0 and below 1."""
+    """Momentum of the learners' SGD, at least 0 and below 1. FedProx's term is left out of the normalisation, which is
+    a good approximation if proximalMu · learningRate · steps is small."""
 
 
 class FedRecSpec(SpecModel):

@@ -49,7 +49,8 @@ class AggregatorSpec(SpecModel):
 
     learners: Annotated[int, Field(ge=1, le=10_000)]
     """Number of learners of each aggregator. They divide its partition of the data. The group's other fields, such as
-    resources, describe these learners, and replicas is the number of aggregators."""
+    resources, describe these learners, and replicas is the number of aggregators. With protocol Asynchronous, the
+    updates of 1 % of them, and at least one, complete a round of the group."""
 
     levels: Annotated[list[Annotated[int, Field(ge=1, le=100)]], Field(max_length=2)] = []
     """Further levels of aggregators, from the top. With [4], each aggregator of the group has 4 aggregators, and each

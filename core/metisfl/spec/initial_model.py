@@ -37,7 +37,9 @@ class InitialModelSpec(SpecModel):
     path on this machine, relative to the Federation file."""
 
     url: FileUrl | None = None
-    """Address of a safetensors file, with http or https. Requires sha256."""
+    """Address of a safetensors file, with http or https. Requires sha256. The download is resumed and retried, and uses
+    the controller's https_proxy, http_proxy, all_proxy and no_proxy. If the server compresses the response, sha256 is
+    that of the decoded file."""
 
     sha256: Sha256 | None = None
     """SHA-256 of the file, as 64 hexadecimal digits."""

@@ -58,7 +58,8 @@ class SynchronousSpec(SpecModel):
     late_updates: LateUpdates = LateUpdates.DROP
     """What happens to learners that are still training when the round closes. Drop: they stop and take part in the next
     round. NextRound: they continue, and their updates count in the next round with full weight; an update that misses
-    that round too is dropped."""
+    that round too is dropped. A learner that takes more than twice as long as a round never contributes with either
+    value."""
 
     overlap: bool | None = None
     """Each learner trains for the next round while its update and the next version are transferred. It starts from the
@@ -70,7 +71,9 @@ class SemiSynchronousSpec(SpecModel):
     """Every learner trains for about as long as the slowest: rounds in which the fast ones do more batches."""
 
     lambda_: Annotated[PositiveDecimalString, Field(alias="lambda")] = "1"
-    """Training time of a round, as a multiple of the time that the slowest learner needs for one epoch."""
+    """Training time of a round, as a multiple of the time that the slowest learner needs for one epoch. The time is at
+    most roundDeadlineSeconds. A learner trains for one epoch in its first round, and after a restart of the
+    controller."""
 
     recompute_every_rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 1
     """Number of rounds after which the training time and each learner's number of batches are recomputed from the

@@ -64,7 +64,8 @@ class PowerOfChoiceSpec(SpecModel):
     """Number of learners per round: the candidates with the highest last known value of the metric."""
 
     metric: MetricName = "loss"
-    """Name of the metric, as reported by the learner's `evaluate` or `train`. It must be lower for better models."""
+    """Name of the metric, as reported by the learner's `evaluate` or `train`. It must be lower for better models. The
+    last value that a learner reported counts, regardless of its age. Learners without one are selected first."""
 
     seed: _Seed = 0
     """Seed for drawing the candidates."""
@@ -84,7 +85,9 @@ class SelectionSpec(SpecModel):
     """All: every learner that is ready. Random: a fraction of them, drawn again for each round. RoundRobin: a fixed
     number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates drawn by data size
     (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group. Poisson: each learner is drawn
-    independently and in secret; only for privacy.differentialPrivacy with unit Learner. Custom: your own class."""
+    independently and in secret; only for privacy.differentialPrivacy with unit Learner. Custom: your own class. A
+    restarted controller selects the same learners again, except with Poisson. PowerOfChoice can also differ, because
+    only the metrics of training are then known."""
 
     random: RandomSpec | None = None
     """Required for type Random."""

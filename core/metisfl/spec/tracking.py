@@ -23,7 +23,10 @@ class MlflowSpec(SpecModel):
     """Name of the experiment, which is created if it does not exist. By default, the name of the federation."""
 
     secret_ref: SecretRef | None = None
-    """Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD."""
+    """Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
+    MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH and
+    MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. Its plugins for authentication and AWS signatures are not
+    supported."""
 
 
 class TensorBoardSpec(SpecModel):
@@ -36,7 +39,11 @@ class TensorBoardSpec(SpecModel):
 
 
 class TrackingSpec(SpecModel):
-    """Send metrics to experiment trackers. Rounds do not wait for them."""
+    """Send metrics to experiment trackers. Rounds do not wait for them.
+
+    A tracker that is added later also gets the earlier rounds. A federation that continues from an archive appears as a
+    new run, with its whole history.
+    """
 
     mlflow: MlflowSpec | None = None
     tensor_board: TensorBoardSpec | None = None

@@ -31,6 +31,9 @@ def submit(
     `{"termination.maxRounds": 3}`. With `progress`, the files that are sent are printed. The others are options of
     `metisfl submit`.
 
+    The packages of requirements.txt are pinned to the versions on this machine. A dependency that is already in the
+    image keeps its version if the requirements allow it, and one that only the pods' platform needs is not pinned.
+
     Raises RunError if the project cannot be submitted.
     """
     if problem := lacking("cluster", *CLUSTER):

@@ -10,6 +10,8 @@ are added to them, not to held. Tensors that are not trainable floating point ar
 
 A held model is named by its checksum, which a learner verifies after each addition. Both sides add with the code in
 this module, so they get the same bits.
+
+The rounding of updates is not carried over, because random batches average it out.
 """
 
 from __future__ import annotations

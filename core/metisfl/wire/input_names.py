@@ -5,6 +5,10 @@ wrong, and no shape shows it. So learners declare these names, the controller co
 
 Only columns and classes are sent as text. Other lists are sent as digests: a vocabulary that a site has built from its
 own records, which is the mistake to be detected, would disclose their words.
+
+The federation's names are those of the learner that makes version 0, or of the file in `spec.initialModel`. If a kind
+of names, such as `classes`, is missing there, the first training learner that declares it supplies it. A learner is
+only checked for the kinds that both it and the federation have.
 """
 
 from __future__ import annotations

@@ -43,6 +43,16 @@ def rounds(
     - `keep`: what a restarted script continues with, such as `[optimizer, scheduler]`: objects with `state_dict()`,
       generators of random numbers, and dictionaries. Personal tensors and the global generators are then kept too.
 
+    Each rank saves the objects in `keep` after each round. A round that crashes, diverges, is cancelled or is repeated
+    has no effect on them. The saved learning rate replaces the one in the code. The state directory needs room for
+    three copies of them, or four with overlap.
+
+    There is no published model if the federation fails or sets `learner.withholdModel`. There is none behind an
+    aggregator either, unless the script runs on the machine of `metisfl join --aggregate`.
+
+    If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
+    `metisfl run --resume` runs that code again. In a pod that is removed, it has at most 30 seconds.
+
     Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
     ends without a published model.
     """
@@ -59,6 +69,15 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
 
     - `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
     - `send`: as for `rounds`. A trainer that unfreezes layers later needs `"all"`.
+
+    Metrics are those of `trainer.evaluate()` without the prefix `eval_`, or those that a LightningModule logs in its
+    validation. If the trainer has too few steps left for a round, that round fails before it begins, and the script
+    starts again with a new schedule. A cancelled round still uses up its steps.
+
+    A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. With
+    `training.steps`, Lightning then begins a new epoch, and a Trainer may draw other random numbers for its data.
+    `ScriptRestarted` warns of that, and of a loader's persistent workers. Only Lightning keeps the `state_dict()` of
+    your callbacks.
 
     Raises ValueError for what would ignore or replace the global model, such as DeepSpeed and `load_best_model_at_end`,
     and for data sets without a length.

@@ -1,4 +1,8 @@
-"""One run of a script's command, from the learner's side."""
+"""One run of a script's command, from the learner's side.
+
+When the learner ends, it cancels a Slurm job. That also works if a wrapper script has submitted the job, unless it used
+`ssh` or `setsid`.
+"""
 
 from __future__ import annotations
 

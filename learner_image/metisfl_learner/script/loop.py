@@ -57,6 +57,8 @@ class Epoch(int):
     """The index of an epoch from 0, as `range` gives it. It follows the federation's rounds, so it may skip or repeat.
 
     The settings of `spec.training` are None outside of a federation.
+
+    `torch.save` stores it as a tensor, which `torch.load` accepts. Save `int(epoch)` to get a number back.
     """
 
     number: int

@@ -5,6 +5,11 @@ however far that is. So results do not depend on the speed of the transfers. Any
 it, and starts from its own version.
 
 An early training reports nothing. Its result, or the error or refusal that has ended it, waits for the task.
+
+A training starts from the version itself in round 1, after a restart, and after a round that the learner has missed or
+in which its training failed. Versions are evaluated after the training, with the personal tensors of their own round.
+`training.proximalMu` and the training metrics refer to the learner's start. The state directory keeps one more
+checkpoint. No training begins after round `termination.maxRounds`.
 """
 
 from __future__ import annotations

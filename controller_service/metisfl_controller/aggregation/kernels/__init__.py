@@ -12,4 +12,7 @@ The fold is limited by memory bandwidth, which explains these choices:
 - The loops for float32 and bfloat16 use vectors of sixteen elements (`kernels/vectors.py`). LLVM would choose four, and
   each addition would then wait for the previous one.
 - Models are allocated in huge pages (`metisfl/wire/huge_pages.py`).
+
+Cached kernels are code, so the controller does not use a cache folder that belongs to another user or that everyone can
+write to.
 """

@@ -17,6 +17,9 @@ When that is not the one that is part of c (a learner lost its state, or its upl
 or when a weight changed, all begin anew after the round: c = 0 and another generation, in which every c_k is 0 as well.
 It costs what the variates had learned. Going on would leave the lost c_k in c for good, a bias on every later step.
 A learner that leaves for good keeps its part in c, as in the paper.
+
+All control variates are reset if a learner loses its own, if its weight changes, or if a repeated round lacks an
+earlier contributor. The control variate of a learner that has left permanently remains part of c.
 """
 
 from __future__ import annotations

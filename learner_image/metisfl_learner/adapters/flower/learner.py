@@ -119,6 +119,11 @@ class FlowerLearner(Learner):
 
         These are the names of Flower's own examples. The Federation's parameters are added, and replace them. For an
         evaluation, `task` is the last one of training.
+
+        - "local-epochs", "batch-size": `training.epochs` and `training.batchSize`.
+        - "learning-rate", "lr": `training.learningRate`.
+        - "proximal-mu": `training.proximalMu`.
+        - "server-round": the round.
         """
         return {
             "server-round": task.round,

@@ -47,6 +47,11 @@ class KerasLearner(Learner):
     tasks. `train` and `test` as in `Examples`; `test` may be empty. `pooled_metrics`: names such as "f1" or "rmse",
     which the controller computes over the examples of all sites; they take a second pass over `test`.
 
+    A learning rate that a callback has set is kept, so LearningRateScheduler works as in one long `fit`. Without
+    `keep_optimizer`, a LearningRateSchedule starts again in each round. So do callbacks that count epochs without
+    improvement, and they get no `val_` metrics. Keras's "accuracy" is wrong for a single logit, for multiple labels and
+    with `ignore_class`. The learner then leaves it out, and a warning names the metric to use instead.
+
     Raises ValueError for a model that is not compiled, and for data that cannot be trained on.
     """
 

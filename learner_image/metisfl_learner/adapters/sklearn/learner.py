@@ -71,6 +71,13 @@ class SklearnLearner(Learner):
     With differential privacy, linear models are trained by DP-SGD on their own loss and penalty, with the task's
     learning rate (docs/privacy/persons.md).
 
+    The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site keeps the coefficients
+    of columns that are constant in its data. In the average, each centre of MiniBatchKMeans is weighted by the number
+    of examples that are assigned to it.
+
+    Classifiers report accuracy and, if they predict probabilities, the loss. With multiple labels, both are means over
+    the labels. Regressors report their squared error.
+
     Raises ValueError for other estimators, and for data that cannot be trained on.
     """
 

@@ -85,6 +85,23 @@ class TorchLearner(ModuleLearner):
 
     Buffers, such as the running statistics of BatchNorm, and parameters that need no gradient travel as not trainable.
 
+    Special cases:
+
+    - With `training.steps`, a DataLoader that does not shuffle continues where the last task stopped.
+    - With BatchNorm, a last batch of one example is left out.
+    - A scheduler assumes that all earlier rounds were as long as the current one. With `training.steps`, each round
+      counts as one epoch.
+    - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. They are
+      then trained and published as float32, and an `initialModel` must store them as float32, too.
+    - The tensors of a model in torch.compile or DataParallel are published without the prefixes `_orig_mod.` and
+      `module.`, unless your class overrides `train` or `evaluate`.
+
+    The learner needs memory for two more copies of the model than a plain training loop, or three if you override
+    `train`.
+
+    Tensors have the names of `state_dict()`. With `send="trainable"`, buffers with integers of 2^40 or more are frozen,
+    because a mean would round them.
+
     Raises TypeError for data without a length and ValueError for no training examples, unless this is an evaluator.
     """
 
