@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl.cluster.controller import content
 from metisfl.cluster.federations import federation
-from metisfl.federation.names import bootstrap_secret
+from metisfl.federation.names import bootstrap_secret, controller_name
 from metisfl.sites.bundle import Bundle, BundleSpec, BundleTls, make_bundle
 from metisfl.spec import LearnerGroup, SpecError, parse_federation
 from metisfl.spec.expose import ExposeType
@@ -71,7 +71,10 @@ def _endpoint(found: Json, name: str) -> str:
             f"the controller of '{name}' can only be reached from inside the cluster: set spec.controller.expose, "
             "or give the site's address with --endpoint HOST:PORT"
         )
-    if not endpoint or endpoint.endswith(".svc:50051"):
+    # Until the exposed address is known, the status has the controller's own Service. The spec may name that, too.
+    host = endpoint.rpartition(":")[0]
+    own = f"{controller_name(name)}.{found['metadata']['namespace']}.svc"
+    if not endpoint or host == own != expose.get("host"):
         raise ClusterError(
             f"the address of '{name}' is not known yet: wait until status.endpoint has the exposed address, or give it "
             "with --endpoint"
