@@ -62,7 +62,7 @@ shareSums: true
 
 # The site's policy: the `spec` of a [SitePolicy](../../docs/privacy/site-policy.md), such as `{minBatchSize: 16}`.
 policy: {}
-# Allow an upgrade to remove the policy. Otherwise, Helm refuses an upgrade without `policy` if the site has one.
+# Allow an upgrade to remove `policy`, or limits in `site.spec`. Set it to `false` again in the next upgrade.
 removePolicy: false
 
 # Seed random generators from the round, so that training is reproducible, also for the federation's controller.

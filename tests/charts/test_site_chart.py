@@ -198,3 +198,36 @@ def test_a_standing_site_serves_its_settings_and_refuses_values_that_it_would_ig
     assert f"{container['workingDir']}/site.yaml" in [each["mountPath"] for each in container["volumeMounts"]]
     with pytest.raises(HelmError, match="policy cannot be combined"):
         objects({**values, "policy": {"minBatchSize": 16}})
+
+
+@pytest.fixture
+def standing(root: Path) -> Any:
+    return yaml.safe_load((root / "examples" / "remote-site" / "standing-site.yaml").read_text())
+
+
+def test_the_example_of_a_standing_site_is_valid(objects: Callable[..., Any], standing: Any, tmp_path: Path) -> None:
+    made = objects(standing)
+    kubernetes_validate.validate(made["StatefulSet"], "1.30", strict=True)
+    (tmp_path / "site.yaml").write_text(made["ConfigMap"]["data"]["site.yaml"])
+    assert SiteFolder(tmp_path).settings().spec.policy("tumours").min_examples == 50
+
+
+@pytest.mark.parametrize(
+    ("dataset", "named"),
+    [
+        ({"polcy": {}}, "polcy"),
+        ({"policy": {"minExample": 5}}, "minExample"),
+        ({"policy": {"secureAggregation": {"minContributors": 2}}}, "minContributors"),
+        ({"shareMetrics": "no"}, "shareMetrics"),
+    ],
+)
+def test_mistakes_in_the_spec_of_a_site_are_refused(site: Chart, standing: Any, dataset: Any, named: str) -> None:
+    site.validate_schema(standing)
+    standing["site"]["spec"]["datasets"]["tumours"] = dataset
+    with pytest.raises(HelmError, match=named):
+        site.validate_schema(standing)
+
+
+def test_the_schema_of_a_site_is_up_to_date(root: Path) -> None:
+    tool, chart = runpy.run_path(str(root / "hack" / "chart-readme")), root / "charts" / "metisfl-site"
+    assert (chart / "values.schema.json").read_text() == tool["site_schema"](chart), "run hack/chart-readme"

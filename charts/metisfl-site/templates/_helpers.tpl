@@ -94,3 +94,40 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- fail "site.spec needs site.name" -}}
 {{- end -}}
 {{- end -}}
+
+{{/* The paths of the fields of `old` that `new` lacks, each after a space. Allowing fewer parameters loses nothing. */}}
+{{- define "site.lostFields" -}}
+{{- range $key, $value := .old -}}
+{{- $path := printf "%s.%s" $.path $key -}}
+{{- if not (hasKey $.new $key) -}}
+{{- printf " %s" $path -}}
+{{- else if and (kindIs "map" $value) (ne $key "parameters") -}}
+{{- include "site.lostFields" (dict "old" $value "new" (get $.new $key | default dict) "path" $path) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Like site.keepPolicy, for a site that takes offers. The site itself records limits that get weaker values. */}}
+{{- define "site.keepLimits" -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-site" (include "site.name" .)) -}}
+{{- if and $installed (not .Values.removePolicy) -}}
+{{- $before := (get ($installed.data | default dict) "site.yaml" | fromYaml).spec | default dict -}}
+{{- $spec := (.Values.site).spec | default dict -}}
+{{- $lost := ternary " site.spec.launcher" "" (and (not (empty $before.launcher)) (empty $spec.launcher)) -}}
+{{- range $name, $old := $before.datasets -}}
+{{- $path := printf "site.spec.datasets.%s" $name -}}
+{{- $new := get ($spec.datasets | default dict) $name | default dict -}}
+{{- with $old.policy -}}
+{{- $lost = print $lost (include "site.lostFields" (dict "old" (dict "policy" .) "new" $new "path" $path)) -}}
+{{- end -}}
+{{- range $key, $default := dict "shareMetrics" true "shareSums" true "shareErrors" false -}}
+{{- if and (not (dig $key $default $old)) (dig $key $default $new) -}}
+{{- $lost = printf "%s %s.%s=false" $lost $path $key -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- with $lost -}}
+{{- fail (printf "this upgrade would weaken the site's policy, because it removes %s. To keep these values, add --reuse-values, or pass all your values again. To remove them, set removePolicy=true" (trim . | replace " " ", ")) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

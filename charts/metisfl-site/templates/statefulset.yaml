@@ -1,5 +1,6 @@
 {{- include "site.checkStanding" . }}
 {{- include "site.keepPolicy" . }}
+{{- include "site.keepLimits" . }}
 {{- include "site.keepPersistence" . }}
 apiVersion: apps/v1
 kind: StatefulSet

@@ -65,6 +65,7 @@ class Account:
     studies: list[StudyAccount]
     limits: dict[str, list[limits.Limit]]
     problems: list[str]
+    weakened: list[Entry]
 
     @classmethod
     def of(cls, folder: SiteFolder, site: Site) -> Account:
@@ -93,7 +94,7 @@ class Account:
                 left[dataset] = limits.of_dataset(folder, site, dataset)
             except OfferError as error:
                 problems.append(f"the limits of {dataset} are not known: {error}")
-        return cls(site, now, accounts, left, problems)
+        return cls(site, now, accounts, left, problems, [each for each in entries if each.kind is Event.WEAKENED])
 
     def lines(self) -> Iterator[str]:
         """Every line must pass through `summary.escaped`."""
@@ -106,6 +107,7 @@ class Account:
         for dataset, found in self.limits.items():
             yield f"data set {dataset}:"
             yield from (f"  {limit.name}: {limit.text}" for limit in found)
+        yield from (f"{when(entry)}: {entry.text}" for entry in self.weakened)
         yield from (f"warning: {problem}" for problem in self.problems)
 
 

@@ -8,6 +8,7 @@ decisions/KEY.json      the steward's last command
 progress/KEY.json       what `serve` has done about it
 journal.jsonl           all offers, decisions and ends
 notified                the keys of those that spec.notify has had
+served.json             the settings that `serve` has last used
 approved/DIGEST.json    each offer that was approved
 studies/KEY/            the only folder that a study's learner needs
 """

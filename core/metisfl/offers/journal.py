@@ -35,6 +35,7 @@ class Event(StrEnum):
     CLEANED = "cleaned"
     LIMIT = "limit"
     SIMILAR_ROWS = "similarRows"
+    WEAKENED = "weakened"
 
 
 OBJECTIONS = (Event.DECLINED, Event.LEFT, Event.REVOKED)

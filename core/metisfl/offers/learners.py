@@ -15,6 +15,7 @@ from pathlib import Path
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_private, write_text
 from metisfl.local.processes.group import Launch, ProcessGroup, last_lines
+from metisfl.local.processes.restarts import signal_name
 from metisfl.offers import OfferError
 from metisfl.offers.code import unpack
 from metisfl.offers.folder import SiteFolder
@@ -22,6 +23,7 @@ from metisfl.offers.offer import Offer
 from metisfl.offers.review import policy_file
 from metisfl.offers.settings import Site
 from metisfl.offers.studies import State, Study
+from metisfl.offers.summary import escaped
 from metisfl.sites.bundle import write_bundle
 from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
 from metisfl.sites.record import records_folder
@@ -33,6 +35,9 @@ LOG = "learner.log"
 _log = logging.getLogger(__name__)
 
 _GRACE_SECONDS = 20
+_SHOWN_BYTES = 1 << 18
+"""How much of a learner's output is copied at once, so that the service stays responsive."""
+
 _STATES = {JoinOutcome.COMPLETE: State.ENDED, JoinOutcome.FAILED: State.FAILED, JoinOutcome.REFUSED: State.REFUSED}
 
 
@@ -121,6 +126,9 @@ class Learner:
         environment = {name: value for name, value in os.environ.items() if name != LearnerVariable.PARK_AFTER_STOP}
         directory = None if plan.policy is None else place / "code"
         with ExitStack() as stack:
+            # In a pod, people look for the output in `kubectl logs`.
+            in_pod = LearnerVariable.POD_NAME in os.environ
+            self._output = stack.enter_context((place / LOG).open("a+b")) if in_pod else None
             group = stack.enter_context(ProcessGroup(place))
             self._process = group.start(Launch(Path(LOG).stem, plan.command, environment, directory=directory))
             self._group = os.getpgid(self._process.pid)
@@ -165,13 +173,14 @@ class Learner:
     def ending(self) -> Ending | None:
         """None while it runs. Afterwards, none of its processes is left."""
         status = self._process.exit_code()
+        self._show_output()
         if self._deadline is None or time.monotonic() < self._deadline:
             # A launcher may end at once, while the learner still tells the controller that it leaves.
             behind_launcher = self.is_stopping and self.plan.policy is not None and self.plan.command[0] != "env"
             if status is None or (behind_launcher and self._outcome() is None):
                 return None
         self._stack.close()
-        outcome, message = self._outcome() or (JoinOutcome.ERROR, "".join(last_lines(self._process.log, 1)))
+        outcome, message = self._outcome() or (JoinOutcome.ERROR, self._cause(status))
         _log.info("%s: the learner has ended with exit status %s", self._state_dir.parent.name, status)
         if outcome in _STATES:
             return Ending(_STATES[outcome], message)
@@ -181,6 +190,19 @@ class Learner:
         if meaning is LearnerExit.UNREACHABLE:
             return Ending(None, message, lasting=False)
         return Ending(None if meaning.temporary or meaning is LearnerExit.UNEXPECTED else State.FAILED, message)
+
+    def _show_output(self) -> None:
+        with suppress(OSError):
+            for line in self._output.read(_SHOWN_BYTES).splitlines() if self._output else ():
+                _log.info("%s| %s", self._state_dir.parent.name, escaped(line.decode(errors="replace")))
+
+    def _cause(self, status: int | None) -> str:
+        """Why a learner has ended without saying so. A launcher reports the signal N as the status 128 + N."""
+        if status is None or 0 <= status <= 128 or status >= 128 + signal.NSIG:
+            return "".join(last_lines(self._process.log, 1))
+        number = -status if status < 0 else status - 128
+        advice = ", probably for lack of memory; raise the site's memory limit" if number == signal.SIGKILL else ""
+        return f"the learner was killed by {signal_name(number)}{advice}"
 
     def _outcome(self) -> tuple[JoinOutcome, str] | None:
         # Reading anything else that confined code has put there, such as a pipe, could block.

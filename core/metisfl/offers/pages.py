@@ -128,6 +128,7 @@ def report_page(account: Account) -> str:
         for dataset, found in account.limits.items()
         for limit in found
     ]
+    weakened = [f"{when(entry)}: {entry.text}" for entry in account.weakened]
     return _page(
         f"Studies at {account.site.metadata.name}",
         account.at,
@@ -139,6 +140,7 @@ def report_page(account: Account) -> str:
         _tag("h2", "What remains of each limit"),
         _tag("p", "This site's limits hold for a data set, over all studies together."),
         _table(("Data set", "Limit", "Use", "Remaining"), left),
+        *([_tag("h2", "Limits that were weakened"), _list(weakened)] if weakened else []),
         _tag("h2", "Who decided what, and what was sent"),
         *(part for each in account.studies for part in _study(each)),
         _tag("p", _tag("small", f"What was sent is taken from each study's ledger. {_TRUST} {_DIGEST}")),

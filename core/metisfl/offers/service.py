@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from metisfl.backoff import Backoff
-from metisfl.offers import OfferError, journal, limits, notices, review
+from metisfl.offers import OfferError, journal, limits, notices, review, weakening
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.learners import Ending, Learner, Plan
 from metisfl.offers.settings import ApprovalMode
@@ -61,6 +61,7 @@ class Service:
         self._not_before: dict[object, float] = {}
         self._reviewed: set[tuple[str, int]] = set()
         self._said: dict[str, str] = {}
+        self._compared: object = None
         file, fingerprint = folder.publish(self._site)
         _log.info("serving %s; the coordinator needs %s, key %s", self._site.metadata.name, file, fingerprint)
 
@@ -83,6 +84,8 @@ class Service:
         """Bring the learners in line with the files."""
         with self._reporting("site.yaml"):
             self._read_settings()
+        with self._reporting(weakening.FILE):
+            self._compare_settings()
         studies, now = {}, datetime.now(UTC)
         for key in {*self._folder.names(), *self._learners}:
             with self._reporting(f"files of {key}"):
@@ -114,6 +117,12 @@ class Service:
             self._site, self._settings_read = self._folder.settings(), changed
             self._folder.publish(self._site)
             _log.info("site.yaml has changed")
+
+    def _compare_settings(self) -> None:
+        """Tighter settings apply at once, also on a full disk. No learner starts before weaker ones are recorded."""
+        if self._compared is not self._site:
+            weakening.record(self._folder, self._site)
+            self._compared = self._site
 
     def _study(self, key: str) -> Study:
         changed = self._folder.changed_at(key)
@@ -179,6 +188,7 @@ class Service:
                     place.rename(place.with_name(f"{study.key}.{study.progress.started_uid}.{int(time.time())}"))
                 self._report(study, State.APPROVED, uid="")
             if work is Work.LEARN:
+                self._compare_settings()
                 state = State.UNREACHABLE if _is_unreachable(study) else State.RUNNING
                 self._report(study, state, uid=study.offer.terms.federation_uid)
             self._save(study.key)

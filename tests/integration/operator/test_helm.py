@@ -50,6 +50,36 @@ def test_an_upgrade_that_shares_more_warns(helm: Config, namespace: Any) -> None
     assert "delete pvc" not in notes
 
 
+def standing(**dataset: Any) -> dict[str, Any]:
+    spec = {"inbox": "/inbox", "coordinator": "key", "datasets": {"tumours": dataset}}
+    return {"replicas": 0, "site": {"name": "a", "spec": spec}}
+
+
+def test_an_upgrade_does_not_drop_the_limits_of_a_standing_site(helm: Config, namespace: Any) -> None:
+    policy = {"minExamples": 50, "table": {"minCount": 11}, "parameters": {"a": ["1"], "b": ["2"]}}
+    helm.install(SITE, "clinic", standing(policy=policy, shareSums=False), namespace=namespace.name)
+    for values, lost in (
+        (standing(shareSums=False), "tumours.policy"),
+        (standing(policy=policy | {"table": {}}, shareSums=False), "tumours.policy.table.minCount"),
+        (standing(policy=policy), "tumours.shareSums=false"),
+        (standing(policy=policy, shareSums=False, shareErrors=True), "tumours.shareErrors=false"),
+        (BUNDLE, "tumours.policy, site.spec.datasets.tumours.shareSums=false"),
+    ):
+        with pytest.raises(HelmError, match=rf"removes site.spec.datasets.{lost}\. .*removePolicy=true"):
+            helm.upgrade(SITE, "clinic", values)
+
+    def served() -> str:
+        return str(namespace.get("configmaps", "clinic-site")["data"]["site.yaml"])
+
+    # As the README says, --reuse-values brings back a parameter that is no longer allowed.
+    tighter = standing(policy=policy | {"parameters": {"a": ["1"]}}, shareSums=False)
+    helm.upgrade(SITE, "clinic", tighter, reuse_values=True)
+    assert '"b":["2"]' in served()
+    helm.upgrade(SITE, "clinic", tighter)
+    assert '"b"' not in served()
+    assert "tumours: no policy" in str(helm.upgrade(SITE, "clinic", {**standing(), "removePolicy": True}))
+
+
 def test_an_upgrade_names_the_values_that_cannot_change(helm: Config, namespace: Any) -> None:
     helm.install(SITE, "clinic", {**BUNDLE, "persistence": {"size": "1024Mi"}}, namespace=namespace.name)
     helm.upgrade(SITE, "clinic", NEW_BUNDLE, reuse_values=True)

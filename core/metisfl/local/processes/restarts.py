@@ -67,8 +67,11 @@ def _restart(why: str, restarts: int) -> Restart | Fatal:
 def _why(exit_code: int, statuses: type[ExitStatus]) -> str:
     if exit_code >= 0:
         return f"{statuses(exit_code).meaning} (exit status {exit_code})"
+    return f"it was killed by {signal_name(-exit_code)}"
+
+
+def signal_name(number: int) -> str:
     try:
-        name = signal.Signals(-exit_code).name
+        return signal.Signals(number).name
     except ValueError:
-        name = f"signal {-exit_code}"
-    return f"it was killed by {name}"
+        return f"signal {number}"

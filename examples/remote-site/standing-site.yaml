@@ -1,0 +1,24 @@
+# Values of the chart metisfl-site, for a site that takes offers (docs/operations/offers.md).
+site:
+  name: hospital-a
+  spec:
+    inbox: https://files.example.org/consortium
+    # Replace this with the line in the coordinator's consortium.pub.
+    coordinator: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIH5IMlqaYNgo17ioA1/+cEs3zOq2O9xtrVqqF08LkFGX
+    datasets:
+      tumours:
+        parameters: {data: /data/tumours.csv}
+        policy:
+          minExamples: 50
+          maxTrainings: 500
+          secureAggregation: {minContributors: 3}
+        shareMetrics: false
+volumes:
+  - name: data
+    persistentVolumeClaim: {claimName: tumours, readOnly: true}
+volumeMounts:
+  - {name: data, mountPath: /data, readOnly: true}
+# For the service and all studies that run at once.
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  limits: {memory: 4Gi}

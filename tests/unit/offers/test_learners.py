@@ -1,0 +1,36 @@
+"""What the service learns from the process of a study."""
+
+import logging
+
+import pytest
+
+from metisfl.offers.learners import Learner, Plan
+from tests.waiting import eventually
+
+
+def ending(stage, script):
+    study = stage.receive("study")
+    learner = Learner(stage.folder.workplace(study.key), study.offer, Plan(("sh", "-c", script), None, stage.root))
+    return eventually(learner.ending, "the process ends")
+
+
+@pytest.mark.parametrize(
+    ("script", "cause"),
+    [
+        ("kill -KILL $$", "killed by SIGKILL, probably for lack of memory"),
+        ("exit 137", "killed by SIGKILL, probably for lack of memory"),
+        ("exit 139", "killed by SIGSEGV"),
+        ("exit 1", "the last line"),
+    ],
+)
+def test_an_end_without_a_message_has_a_cause(staged, script, cause):
+    assert cause in ending(staged(), f"echo the last line; {script}").message
+
+
+@pytest.mark.parametrize("in_pod", [False, True])
+def test_in_a_pod_the_output_is_in_the_log_of_the_service(staged, monkeypatch, caplog, in_pod):
+    if in_pod:
+        monkeypatch.setenv("METISFL_POD_NAME", "site-0")
+    caplog.set_level(logging.INFO, "metisfl.offers")
+    ending(staged(), "echo round 1")
+    assert ("study| round 1" in caplog.messages) == in_pod

@@ -1,0 +1,108 @@
+"""A site notices weaker limits in its settings."""
+
+import pytest
+from pydantic import BaseModel
+
+from metisfl.offers import weakening
+from metisfl.offers.journal import Event
+from metisfl.offers.notices import notice
+from metisfl.offers.settings import Dataset
+from metisfl.sites.policy import PolicySpec
+from tests.unit.offers.staged import SITE
+
+# In each pair, the first policy is the stricter one.
+PAIRS = [
+    ({"entrypoints": ["a:A"]}, {"entrypoints": ["a:A", "b:B"]}),
+    ({"entrypoints": []}, {}),
+    ({"metrics": ["loss"]}, {}),
+    ({"parameters": {}}, {}),
+    ({"parameters": {"a": ["1"]}}, {"parameters": {"a": ["*"]}}),
+    ({"parameters": {"a": ["1"]}}, {"parameters": {"a": ["1"], "b": ["1"]}}),
+    ({"minExamples": 50}, {"minExamples": 49}),
+    ({"minBatchSize": 1}, {}),
+    ({"maxTrainings": 0}, {}),
+    ({"maxSums": 9}, {"maxSums": 10}),
+    ({}, {"analyses": ["Cox"]}),
+    ({"rowSets": "Distinct"}, {"rowSets": "Warn"}),
+    ({}, {"rowSetExceptions": ["a/4f1c09aa27d3"]}),
+    ({"minTimeStep": "10"}, {"minTimeStep": "9"}),
+    ({}, {"showOwnSums": True}),
+    ({"merge": False}, {}),
+    ({"table": {"columns": []}}, {}),
+    ({"table": {"person": "id"}}, {"table": {}}),
+    ({"table": {"minCount": 11}}, {}),
+    ({"secureAggregation": {}}, {}),
+    ({"secureAggregation": {"requireAttestations": True}}, {"secureAggregation": {}}),
+    ({"differentialPrivacy": {"maxEpsilon": "9"}}, {"differentialPrivacy": {"maxEpsilon": "10"}}),
+    ({"differentialPrivacy": {"maxEpsilon": "9", "unit": "Person"}}, {"differentialPrivacy": {"maxEpsilon": "9"}}),
+    ({"differentialPrivacy": {"maxEpsilon": "9"}}, {}),
+]
+
+
+@pytest.mark.parametrize(("strict", "weak"), PAIRS, ids=str)
+def test_only_the_change_to_the_weaker_policy_is_reported(strict, weak):
+    strict, weak = (Dataset(policy=each).model_dump(mode="json", by_alias=True) for each in (strict, weak))
+    assert list(weakening.weaker(strict, weak))
+    assert not list(weakening.weaker(weak, strict))
+
+
+def test_each_field_of_a_policy_has_a_rule():
+    def paths(model, prefix):
+        for field in model.model_fields.values():
+            kinds = getattr(field.annotation, "__args__", ())
+            inner = [kind for kind in kinds if isinstance(kind, type) and issubclass(kind, BaseModel)]
+            yield from paths(inner[0], f"{prefix}{field.alias}.") if inner else [prefix + field.alias]
+
+    assert set(paths(PolicySpec, "policy.")) == {path for path in weakening.RULES if path.startswith("policy.")}
+
+
+def change(stage, **fields):
+    stage.edit(SITE, lambda spec: spec["datasets"]["values"].update(fields))
+
+
+def recorded(stage):
+    stage.settle()
+    return [entry.text for entry in stage.folder.entries() if entry.kind is Event.WEAKENED]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_weaker_limits_are_recorded_each_time_and_reported(staged, restarts):
+    stage = staged()
+    text = "the limits of data set values are weaker than before: "
+    text += "policy.minExamples was 5 and is 0; shareSums was false and is true"
+    for count in range(2):
+        change(stage, policy={"minExamples": 5}, shareSums=False)
+        assert recorded(stage) == [text] * count
+        change(stage, policy={}, shareSums=True)
+        if restarts:
+            stage.restart()
+        assert recorded(stage) == [text] * (count + 1)
+    assert text in stage.command("report")
+    stage.command("report", "--html", stage.root / "report.html")
+    assert text in (stage.root / "report.html").read_text()
+    assert notice(SITE, stage.folder.entries()[-1], [])["event"] == "weakened"
+
+
+def test_limits_follow_the_data_to_another_name(staged):
+    stage, datasets = staged(), {}
+    change(stage, policy={"maxTrainings": 5})
+    stage.settle()
+    stage.edit(SITE, lambda spec: datasets.update(spec.pop("datasets")))
+    assert not recorded(stage)
+    stage.edit(SITE, lambda spec: spec.update(datasets={"other": datasets["values"]}))
+    (text,) = recorded(stage)
+    assert text.endswith('compared with values, record was "values" and is "other"')
+
+
+def test_no_learner_gets_weaker_limits_before_they_are_recorded(staged):
+    stage = staged()
+    change(stage, policy={"minExamples": 5})
+    stage.accept(stage.receive("study"))
+    stage.settle()
+    assert stage.learning()
+    stage.is_full = True
+    change(stage, policy={})
+    assert not recorded(stage)
+    assert not stage.learning()
+    stage.is_full = False
+    assert recorded(stage)
