@@ -51,6 +51,8 @@ class LinesBench:
         transport = Transport(Codec(self.codec))
         up = transport.upload(layout).nbytes
         down = up if transport.holds else transport.download(layout).nbytes
+        if self.masked:
+            up = layout.parameters * (4 if transport.codec.lossless else 2)
         transfers = max(line.limit_seconds((down + up) // 2) for line in self.lines)
         return max(transfers, self.train_seconds) if self.overlap else transfers + self.train_seconds
 
@@ -59,8 +61,8 @@ def run(bench: LinesBench, tell: Progress) -> dict[str, Any]:
     """Run it and return the figures. Raises BenchError."""
     if bench.masked and bench.sites < FEWEST_MASKED:
         raise BenchError(f"secure aggregation needs {FEWEST_MASKED} sites or more")
-    if bench.masked and bench.codec != Codec.FLOAT32:
-        raise BenchError("secure aggregation needs codec Float32")
+    if bench.masked and bench.codec == Codec.TOPK:
+        raise BenchError("secure aggregation needs another codec than TopK")
     layout = LAYOUTS[bench.layout](bench.parameters)
     limit = bench.limit_seconds(layout)
     with contextlib.ExitStack() as stack:

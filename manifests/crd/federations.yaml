@@ -1140,7 +1140,8 @@ spec:
                     default: false
                     description: Add updates in the order of the learners instead of their order of arrival, so that the same
                       updates always produce the same model, bit for bit. Updates that arrive out of order wait in memory,
-                      or on disk if others need the memory.
+                      or on disk if others need the memory. Masked updates then keep 32 bits with any codec, because 16 bits
+                      are rounded at random.
                     type: boolean
                   serverOptimizer:
                     description: How the mean of the updates changes the global model. Optimisers use it as a gradient. They
@@ -1279,7 +1280,8 @@ spec:
                       BFloat16, Float16: 16 bits per value. Int8: 8 bits per value, and a scale for every 64 values. Int4:
                       the same with 4 bits; learners receive the difference to the model that they hold, and the controller
                       carries the rounding over to the next round. TopK: only the largest changes; the rest is carried over
-                      to the next round, and learners receive models in Float32.'
+                      to the next round, and learners receive models in Float32. With masks, the codec applies to downloads,
+                      TopK is refused, and updates take 16 bits per value unless the codec is Float32.'
                   topK:
                     description: 'For codec TopK: how much of each update is sent.'
                     properties:
@@ -2712,9 +2714,9 @@ spec:
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || self.aggregation.keepUpdates == 0'
               message: 'privacy.secureAggregation requires aggregation.keepUpdates 0: the controller cannot read the updates'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
-                && self.privacy.secureAggregation.type == ''Ckks'')) || self.transport.codec == ''Float32'''
-              message: 'privacy.secureAggregation.type Masks requires transport.codec Float32: masked values always have 32
-                bits'
+                && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.transport.codec == ''TopK'')'
+              message: 'privacy.secureAggregation.type Masks requires a transport.codec other than TopK: masks cancel out
+                only if all learners send the same values'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.exists(g, has(g.aggregator)))
                 && ((self.learnerGroups.all(g, (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners
                 >= self.privacy.secureAggregation.minContributors)))) || !((self.learnerGroups.exists(g, has(g.aggregator))))

@@ -143,12 +143,13 @@ _CONFLICTS = (
         _other_than("masks", "no"),
         _one_of("protocol", *ASYNCHRONOUS)
         | _other_than("rule", "FedAvg", "FedStride", "FedNova")
-        | _other_than("codec", "Float32"),
+        | _one_of("codec", "TopK"),
     ),
     (_one_of("masks", "yes", "identities"), _one_of("weighting", "CompletedBatches")),
     (
         _one_of("masks", "Ckks"),
         _one_of("rule", "FedNova")
+        | _other_than("codec", "Float32")
         | _other_than("optimizer", "no")
         | _other_than("clipping", "no")
         | _other_than("aggregator", "no"),

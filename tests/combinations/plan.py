@@ -69,6 +69,11 @@ class Plan:
         return self.has("masks") and self.row["aggregator"] != "spec"
 
     @property
+    def packs(self) -> bool:
+        """Whether members round their masked updates to 16 bits, instead of encoding them with the codec."""
+        return self.masks_members and self.row["codec"] != "Float32"
+
+    @property
     def selected(self) -> int:
         """Size of a selection: all members but one. Where there is a minimum, a fault requires a replacement."""
         if self.has("aggregator") and not self.masks_members:

@@ -14,6 +14,7 @@ from tests.combinations.run import run
 
 QUICK = (
     "rule=FedNova,clipping=yes,selection=PowerOfChoice,masks=identities,dtype=bfloat16,baseline=yes,pooled=yes,fault=failing",
+    "overlap=yes,codec=Int4,masks=yes,clipping=yes,frozen=yes,tied=yes,evaluator=yes,interruption=resume",
     "protocol=SemiSynchronous,rule=Scaffold,optimizer=Yogi,codec=TopK,noise=yes,personal=yes,best=yes,interruption=resume",
     "protocol=FedBuff,codec=Int8,aggregator=spec,frozen=yes,tied=yes,initial_model=yes,pooled=yes,best=yes,fault=slow",
     "optimizer=Adam,masks=yes,noise=persons,policy=yes,aggregator=join,personal=yes,"

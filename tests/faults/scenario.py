@@ -101,6 +101,11 @@ class Scenario:
         return "topology" in self.spec or self.spec.get("privacy") == _CKKS
 
     @property
+    def packs(self) -> bool:
+        """Whether masked updates are rounded to 16 bits."""
+        return "privacy" in self.spec and self.spec["transport"]["codec"] != "Float32"
+
+    @property
     def transfer_bytes(self) -> int:
         """About as many as a model takes on its way."""
         codec = self.spec["transport"]["codec"]
@@ -301,6 +306,14 @@ def masked(kind: Kind, moment: Moment) -> Scenario:
     return Scenario(
         seed, "Synchronous", spec, learners=5, size=random.choice((1000, 400_000)), tls=False, faults=faults
     )
+
+
+def packed(kind: Kind, moment: Moment) -> Scenario:
+    """The same with a codec, so that updates take 16 bits. Every other one has overlap."""
+    turn = tuple(Kind).index(kind) + WITH_MASKS.index(moment)
+    one = overlapping(kind, moment, masks=True) if turn % 2 else masked(kind, moment)
+    spec = {**one.spec, "transport": {"codec": ("Int4", "Int4", "Float16")[turn % 3]}}
+    return replace(one, spec=spec, faults=(replace(one.faults[0], version=2), one.faults[1]))
 
 
 def with_ckks(kind: Kind, moment: Moment) -> Scenario:

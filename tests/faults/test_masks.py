@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.run import play
-from tests.faults.scenario import WITH_MASKS, Kind, Moment, masked, with_ckks
+from tests.faults.scenario import WITH_MASKS, Kind, Moment, masked, packed, with_ckks
 
 FAULTS = [(kind, moment) for kind in Kind if not kind.needs_disk for moment in WITH_MASKS]
 QUICK = {
@@ -23,6 +23,18 @@ QUICK = {
 )
 async def test_every_version_is_what_was_trained(kind: Kind, moment: Moment, tmp_path: Path) -> None:
     one = masked(kind, moment)
+    assert await play(one, tmp_path) == one.versions
+
+
+@pytest.mark.parametrize(
+    ("kind", "moment"),
+    [
+        pytest.param(*fault, marks=[] if fault == (Kind.KILL_CONTROLLER, Moment.SUMMED) else [pytest.mark.slow])
+        for fault in FAULTS
+    ],
+)
+async def test_the_same_with_sixteen_bits(kind: Kind, moment: Moment, tmp_path: Path) -> None:
+    one = packed(kind, moment)
     assert await play(one, tmp_path) == one.versions
 
 

@@ -170,6 +170,7 @@ class _Controller:
         roster = pb.Roster(
             session=task_id, members=map(to_message, members), min_contributors=least, largest_examples=largest
         )
+        roster.shifts.extend(drawn.get("shifts", ()))
         await send_step(pb.MaskingStep(roster=roster))
         if (await self._reply(task_id, "masking")).kind == "failure":
             return

@@ -94,6 +94,7 @@ class _Draw:
     def __init__(self, seed):
         self.random, self.numbers, self.role = random.Random(seed), count(1), ROLES[seed % len(ROLES)]
         self.overlap = random.Random(f"overlap {seed}")
+        self.packing = random.Random(f"packing {seed}")
         # An aggregator takes much longer to start, so fewer of its starts are spent on refusals.
         self.boldness = 0.3 if self.role == "aggregator" else 0.6
         focuses = _GROUP_FOCUSES if self.role == "aggregator" else list(POLICY)
@@ -166,7 +167,7 @@ class _Draw:
     def offer(self, uid):
         terms = self.terms(uid)
         questions = [Request({"question": json.dumps(each)}, self.roster()) for each in self.questions(terms)]
-        tasks = [Request(self.task(terms), self.roster()) for _ in range(self.one(2, 3, 4))]
+        tasks = [Request(self.task(terms), self.roster() | self.shifts(terms)) for _ in range(self.one(2, 3, 4))]
         self.announce([request.message for request in tasks])
         return Offer(terms, questions, tasks)
 
@@ -210,6 +211,8 @@ class _Draw:
         }
         if self.mostly(self.masks, not self.masks, odds=0.1):
             terms["secureAggregation"] = self.secure_aggregation()
+            if self.packing.random() < 0.4:
+                terms["codec"] = "CODEC_BFLOAT16"
         if self.mostly(self.noise, not self.noise, odds=0.1):
             terms["differentialPrivacy"] = self.differential_privacy()
         if self.mostly(self.role == "swarm", self.role != "swarm", odds=0.02):
@@ -298,6 +301,11 @@ class _Draw:
             "largestExamples": self.mostly(200, 0, 1, UINT64),
             "contributors": self.mostly(announced, announced - 1, 1, odds=0.15, against="secureAggregation"),
         }
+
+    def shifts(self, terms):
+        """Mostly those that the codec allows, and sometimes ones that do not fit it or the model."""
+        usual = [[]] if terms["codec"] == "CODEC_FLOAT32" else [[-1], [0], [7], [15]]
+        return {"shifts": self.packing.choice(usual if self.packing.random() < 0.9 else [[0], [16], [-2], [0, 0]])}
 
     def questions(self, terms):
         """Those of one collection, and sometimes one that narrows down a value."""

@@ -402,6 +402,7 @@ def _values_are_masked_among_enough_learners(least, starts):
         assert np.abs(words).max() >= 2**30, f"{sent.kind} without masks"
         assert len(set(words)) > 0.9 * len(words), f"{sent.kind} that is partly without masks"
         assert min(sent.request.roster["members"], sent.request.roster["minContributors"]) >= least
+        assert not sent.request.roster.get("shifts") or sent.terms["codec"] != "CODEC_FLOAT32", "packed without a codec"
         if sent.kind == "statistics" and sent.question["kind"] != "Presence" and not _has_noise(sent):
             assert min((sent.question.get("contributors") or {"": 0}).values()) >= least, sent.question
     for _, sent in _each(starts, "masking"):

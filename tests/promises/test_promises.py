@@ -84,6 +84,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     updates = [update for start in starts for update in start.updates]
     for terms in ("secureAggregation", "differentialPrivacy", "encryption", "table"):
         assert any(terms in update.terms for update in updates), terms
+    assert any("secureAggregation" in update.terms and update.request.roster.get("shifts") for update in updates)
     assert any(update.terms.get("differentialPrivacy", {}).get("persons") for update in updates)
     assert any(sent.question["kind"] == "PrivateDeviations" for start in starts for sent in start.of_kind("statistics"))
     assert any("budget is spent" in sent.text for start in starts for sent in start.sent)

@@ -1066,7 +1066,8 @@ spec:
                     default: false
                     description: Add updates in the order of the learners instead of their order of arrival, so that the same
                       updates always produce the same model, bit for bit. Updates that arrive out of order wait in memory,
-                      or on disk if others need the memory.
+                      or on disk if others need the memory. Masked updates then keep 32 bits with any codec, because 16 bits
+                      are rounded at random.
                     type: boolean
                   serverOptimizer:
                     description: How the mean of the updates changes the global model. Optimisers use it as a gradient. They
@@ -1159,7 +1160,8 @@ spec:
                       BFloat16, Float16: 16 bits per value. Int8: 8 bits per value, and a scale for every 64 values. Int4:
                       the same with 4 bits; learners receive the difference to the model that they hold, and the controller
                       carries the rounding over to the next round. TopK: only the largest changes; the rest is carried over
-                      to the next round, and learners receive models in Float32.'
+                      to the next round, and learners receive models in Float32. With masks, the codec applies to downloads,
+                      TopK is refused, and updates take 16 bits per value unless the codec is Float32.'
                   topK:
                     description: 'For codec TopK: how much of each update is sent.'
                     properties:

@@ -21,13 +21,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.secure_aggregation import fixed_point
-from metisfl.secure_aggregation.masks import Mask, apply_masks
+from metisfl.secure_aggregation.masks import CHECK_WORDS, Mask, apply_masks, mask_check_values
+from metisfl.secure_aggregation.packing import SPARE_WORDS, Magnitude, Packing
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.weights import accumulated_steps
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer, Layout, is_float
-from metisfl.wire.masked import is_quantised, masked_parts, masked_values, masked_words
-from metisfl_controller.aggregation.mapped import tiles
+from metisfl.wire.masked import is_quantised, masked_parts, masked_values, masked_words, quantised_tensors
+from metisfl_controller.aggregation.mapped import release, tiles
 from metisfl_controller.aggregation.rule import Rule, Staged
 
 _BLOCK = 1 << 16
@@ -66,7 +67,9 @@ class MaskedMean(Rule):
         self._clipping_range = clipping_range
         self._local_momentum = local_momentum
         self._threads = threads
-        self._sum = masked_values(allocate(4 * masked_words(encoding.layout)))
+        self._packing: Packing | None = None
+        self._words = masked_words(encoding.layout)
+        self._sum = masked_values(allocate(4 * (self._words + SPARE_WORDS)))
         self._mean = allocate(encoding.nbytes)
         self._empty = True
         self._opened = False
@@ -74,45 +77,62 @@ class MaskedMean(Rule):
     @staticmethod
     def kept_bytes(layout: Layout) -> int:
         """Memory that it needs in addition to `inner`: the sum and the mean."""
-        return 4 * masked_words(layout) + layout.nbytes
+        return 4 * (masked_words(layout) + SPARE_WORDS) + layout.nbytes
 
     def reset(self) -> None:
         self._empty, self._opened = True, False
         self._inner.reset()
 
+    def expect(self, packing: Packing | None) -> None:
+        """Set the format of the uploads, before the first one of a sum."""
+        self._packing = packing
+
     def fold(self, uploads: Sequence[Staged], base: Buffer | None = None) -> None:
-        vectors = [masked_values(upload.content[: self._sum.nbytes]) for upload in uploads]
-        for start, stop in tiles(self._sum.size, read=vectors, written=[self._sum]):
+        values, check = self._parts()
+        vectors = [masked_values(upload.content[: values.nbytes + check.nbytes]) for upload in uploads]
+        totals = check.view(np.uint64)
+        if self._empty:
+            totals[:] = 0
+        for vector in vectors:
+            totals += vector[values.size :].view(np.uint64)
+        for start, stop in tiles(values.size, read=vectors, written=[values]):
             for at in range(start, stop, _BLOCK):
-                block = self._sum[at : min(at + _BLOCK, stop)]
+                block = values[at : min(at + _BLOCK, stop)]
                 if self._empty:
                     block[:] = 0
                 for vector in vectors:
                     np.add(block, vector[at : at + len(block)], out=block)
         self._empty = False
 
+    def _parts(self) -> tuple[NDArray[np.uint32], NDArray[np.uint32]]:
+        """The masked sum of the values, and that of the check values, which is empty without packing."""
+        if (packing := self._packing) is None:
+            return self._sum[: self._words], self._sum[:0]
+        return self._sum[: packing.words - CHECK_WORDS], self._sum[packing.words - CHECK_WORDS : packing.words]
+
     def masked_sum(self) -> Buffer:
         """The sum with its masks. It must not be modified."""
-        return self._sum.view(np.uint8)
+        return self._sum[: sum(map(len, self._parts()))].view(np.uint8)
 
     def take_sum(self, masked_sum: Buffer) -> None:
         """Continue with a stored sum."""
-        self._sum[:] = masked_values(masked_sum)
+        self.masked_sum()[:] = masked_sum
         self._empty = False
 
     def open(self, masks: Sequence[Mask], learners: int, contributions: Collection[Contribution]) -> None:
         """Remove the masks. `learners`: how many could have contributed, by which all have quantised.
 
-        Raises SecureAggregationError for a sum that the updates cannot have: then nothing comes out.
+        Raises SecureAggregationError for a sum that the updates cannot have: then nothing comes out. If it is packed,
+        that is a WrappedSumError.
         """
-        quantisation = Quantisation(self._clipping_range, learners)
+        shifts = () if self._packing is None else self._packing.shifts
+        quantisation = Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
         weights = sum(each.weight for each in contributions)
         scale = 1.0
         if self._local_momentum is not None:
             momentum = self._local_momentum
             scale = sum(each.weight * accumulated_steps(each.steps, momentum) for each in contributions) / weights
-        for start, stop in tiles(self._sum.size, written=[self._sum]):
-            apply_masks(self._sum[start:stop], masks, start=start, threads=self._threads)
+        self._unmask(masks)
         for segment, part in masked_parts(self._encoding.layout):
             values, means = self._sum[part], segment.of(self._mean)
             if not is_quantised(segment):
@@ -121,6 +141,24 @@ class MaskedMean(Rule):
             for start, stop in tiles(segment.elements, read=[values], written=[means], tile=_BLOCK):
                 means[start:stop] = scale * quantisation.restore(values[start:stop], weights, len(contributions))
         self._opened = True
+
+    def _unmask(self, masks: Sequence[Mask]) -> None:
+        """Afterwards, the sum has 32 bits for each value."""
+        values, check = self._parts()
+        for start, stop in tiles(values.size, written=[values]):
+            apply_masks(values[start:stop], masks, start=start, threads=self._threads)
+        if self._packing is not None:
+            mask_check_values(check, masks, values.size)
+            self._packing.unpack(self._sum, lambda part: release(part, written=True))
+
+    def magnitudes(self) -> list[Magnitude]:
+        """Of each trained tensor in the sum that was opened."""
+        found = []
+        for position in quantised_tensors(self._encoding.layout):
+            values = self._sum[position].view(np.int32)
+            blocks = tiles(values.size, read=[values], tile=_BLOCK)
+            found.append(Magnitude.together([Magnitude.of(values[start:stop]) for start, stop in blocks]))
+        return found
 
     def finish(self, base: Buffer | None, last: Sequence[Staged]) -> Buffer:
         if not self._opened or last:

@@ -513,7 +513,8 @@ class Conductor:
         keep, closed_at = self.machine.versions, command.closed_at or self.clock()
         failure = await self.summation.before_finish(command)
         self._handle(failure or await self._versions.commit(command, keep, closed_at))
-        self.monitor.after_round(command)
+        if not isinstance(failure, m.SummationEvent):  # The round is repeated.
+            self.monitor.after_round(command)
         self.delivery.notify()
 
     async def _record_metrics(self, known: m.RecordMetrics) -> None:

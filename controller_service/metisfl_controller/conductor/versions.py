@@ -240,6 +240,12 @@ class Versions:
             for fold in rest:
                 self._used(self.uploads.of(fold.task))
 
+    async def in_turn(self, call: Callable[[], None]) -> None:
+        """Run `call` in the engine's thread, between the folds that were commanded before and after this."""
+        async with self._turn:
+            calling = self.engine.run(call, after_folds=True)
+        await calling
+
     async def after_all_folds(self, read: Callable[[], Buffer]) -> Buffer:
         """Fold the round's remaining uploads, and then call `read` in the engine's thread."""
         assert self._order is not None

@@ -95,6 +95,7 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
             for report in (masked.reports[task] for task in commit.tasks)
         ],
         "largestExamples": masked.largest_examples,
+        "shifts": masked.shifts,
     }
 
 
@@ -126,4 +127,5 @@ def _read(found: Mapping[str, Any]) -> MaskedSum:
             for task, values in zip(tasks, found["reports"], strict=True)
         },
         largest_examples=found["largestExamples"],
+        shifts=tuple(found.get("shifts", ())),
     )

@@ -109,7 +109,8 @@ class WarningReason(StrEnum):
     UPDATES_WEIGHED_AGAIN = "UpdatesWeighedAgain"
     """Secure aggregation: learners reported more examples than their train_examples, so updates were sent again."""
     ROUND_REPEATED = "RoundRepeated"
-    """Secure aggregation: the sum of a round could not be opened, so its learners trained again."""
+    """Secure aggregation: the sum of a round could not be opened or did not fit 16 bits, so its learners trained
+    again."""
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
     """Scaffold: a learner lost its control variate or changed its weight, so all variates restarted at zero."""
     TOO_MANY_WARNINGS = "TooManyWarnings"

@@ -20,6 +20,7 @@ from metisfl.wire.capabilities import (
     CONTROL_VARIATES,
     KNOWN,
     OVERLAP,
+    PACKED_MASKS,
     PERSONS,
     PRIVATE_METRICS,
     PRIVATE_STATISTICS,
@@ -196,6 +197,9 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
         needs.append(Need(CONTROL_VARIATES, f"aggregation.rule is {spec.aggregation.rule}", "choose another rule"))
     if capability := next((each for each in KNOWN if each.name == spec.scheme.facts.capability), None):
         needs.append(Need(capability, spec.scheme.facts.setting, "create the federation without it"))
+    if transport_of(spec).packs:
+        reason = f"transport.codec is {spec.transport.codec} with masks"
+        needs.append(Need(PACKED_MASKS, reason, "create the federation with codec Float32"))
     if spec.table is not None:
         needs.append(Need(TABLES, "spec.table is set", "create the federation without it"))
     if spec.table is not None and spec.table.person is not None:

@@ -15,6 +15,8 @@ the `Roster`. A round that is tried again is another session, with new keys. The
     Unmasking               session.answer(contributors): with enough answers, `Unmasking` gives the masks that are left
                             in the sum. apply_masks removes them, and Quantisation.restore gives the mean
 
+With a codec, learners pack the quantised values into 16 bits before they mask them (`packing`).
+
 A learner keeps its secrets in memory only. After a restart it cannot answer for a session of before, so it cannot
 answer twice, and nothing on its disk opens what it has sent. For the others it is a lost learner.
 """

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from metisfl.secure_aggregation import keys, shamir
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities, Told
-from metisfl.secure_aggregation.masks import Mask, apply_masks
+from metisfl.secure_aggregation.masks import CHECK_WORDS, Mask, apply_masks, mask_check_values
 from metisfl.secure_aggregation.roster import Announcement, Roster
 
 _NOTHING = Told("")
@@ -102,15 +102,19 @@ class LearnerSession:
         self._encryption_key = self._mask_key = None
         self._seed = b""
 
-    def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING) -> None:
+    def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING, packed: bool = False) -> None:
         """Hide a quantised update, in place. `told`: what it results from, which learners with identity keys compare.
+        `packed`: it ends with check values.
 
         Only one vector: the difference of two under the same masks would be the difference of the updates.
         """
         if not self._masks:
             raise SecureAggregationError("a session masks one update, after the neighbours' shares have come")
         masks, self._told, self._masks = self._masks, told, []
-        apply_masks(values, masks, threads=threads)
+        end = len(values) - CHECK_WORDS * packed
+        apply_masks(values[:end], masks, threads=threads)
+        if packed:
+            mask_check_values(values[end:], masks, end)
 
     def attest(self) -> bytes:
         """Sign what this learner was told, to be sent with the masked values. Empty without identity keys."""

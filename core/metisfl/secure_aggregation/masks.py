@@ -21,6 +21,9 @@ the processor's cache."""
 PER_BLOCK = 4
 """Number of elements in a block of AES."""
 
+CHECK_WORDS = PER_BLOCK
+"""A packed vector ends with two check values, which are added and masked modulo 2⁶⁴ (`packing`)."""
+
 
 @dataclass(frozen=True)
 class Mask:
@@ -47,6 +50,15 @@ def apply_masks(values: NDArray[np.uint32], masks: Sequence[Mask], *, start: int
     with ThreadPoolExecutor(threads, "masks") as pool:
         parts = range(0, len(values), share)
         list(pool.map(lambda at: _apply(values[at : at + share], masks, start + at), parts))
+
+
+def mask_check_values(words: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:
+    """`apply_masks` for the CHECK_WORDS of a vector, which begin at `start`."""
+    values = words.view(np.uint64)
+    for mask in masks:
+        numbers = np.zeros_like(words)
+        apply_masks(numbers, [Mask(mask.key)], start=start)
+        (np.subtract if mask.negative else np.add)(values, numbers.view(np.uint64), out=values)
 
 
 def _apply(values: NDArray[np.uint32], masks: Sequence[Mask], start: int) -> None:

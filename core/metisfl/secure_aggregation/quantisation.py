@@ -38,6 +38,9 @@ class Quantisation:
     learners: int
     """How many may contribute."""
 
+    rounding: int = 1
+    """By how much rounding may change a learner's integer, which is more if it is packed."""
+
     @property
     def levels(self) -> int:
         """What `clipping_range` becomes with weight 1."""
@@ -86,5 +89,5 @@ class Quantisation:
         return signed.astype(np.float64) * (self.clipping_range / self.levels / weights)
 
     def largest_sum(self, weights: float, contributors: int) -> int:
-        """Bound of the magnitude of a sum: each value is rounded to an integer, after a product in float32."""
-        return int(weights * self.levels * (1 + 2**-22)) + contributors
+        """Bound of the magnitude of a sum: each value is rounded, after a product in float32."""
+        return int(weights * self.levels * (1 + 2**-22)) + contributors * self.rounding

@@ -107,7 +107,7 @@ class AggregationSpec(SpecModel):
     deterministic: bool = False
     """Add updates in the order of the learners instead of their order of arrival, so that the same updates always
     produce the same model, bit for bit. Updates that arrive out of order wait in memory, or on disk if others need the
-    memory."""
+    memory. Masked updates then keep 32 bits with any codec, because 16 bits are rounded at random."""
 
     server_optimizer: ServerOptimizerSpec = ServerOptimizerSpec()
 

@@ -14,7 +14,7 @@ from metisfl.spec.conditions import Json, equals, has, one_of, twins
 from metisfl.spec.constraint import Constraint, Setting
 from metisfl.spec.fields import PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.protocol import ASYNCHRONOUS, LATE_UPDATES
-from metisfl.spec.transport import FLOAT32
+from metisfl.spec.transport import CodecName
 
 MAX_LEARNERS = 1000
 """With masks, the controller sends everybody's keys to everybody. With CKKS, larger sums would not be exact."""
@@ -166,7 +166,11 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     _SECURE.requires(
         "aggregation.keepUpdates 0", "the controller cannot read the updates", equals("aggregation.keepUpdates", 0)
     ),
-    _MASKS.requires("transport.codec Float32", "masked values always have 32 bits", FLOAT32),
+    _MASKS.requires(
+        "a transport.codec other than TopK",
+        "masks cancel out only if all learners send the same values",
+        ~equals("transport.codec", CodecName.TOPK),
+    ),
     _SECURE.requires(
         "minContributors learners in each round",
         "add learners, select more of them, or reduce minContributors",

@@ -59,7 +59,9 @@ class TransportSpec(SpecModel):
     tensors, and learners then send the changes made by training instead of whole models. BFloat16, Float16: 16 bits per
     value. Int8: 8 bits per value, and a scale for every 64 values. Int4: the same with 4 bits; learners receive the
     difference to the model that they hold, and the controller carries the rounding over to the next round. TopK: only
-    the largest changes; the rest is carried over to the next round, and learners receive models in Float32."""
+    the largest changes; the rest is carried over to the next round, and learners receive models in Float32.
+    With masks, the codec applies to downloads, TopK is refused, and updates take 16 bits per value unless the codec is
+    Float32."""
 
     top_k: Annotated[TopKSpec | None, Field(alias="topK")] = None
     """For codec TopK: how much of each update is sent."""

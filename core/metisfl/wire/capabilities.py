@@ -81,6 +81,12 @@ ATTESTATIONS = Capability(
     since="0.4.0",
     meaning="pass on the signatures that learners send with their masked values",
 )
+PACKED_MASKS = Capability(
+    pb.CAPABILITY_PACKED_MASKS,
+    name="PackedMasks",
+    since="0.4.0",
+    meaning="pack masked updates into 16 bits",
+)
 ATTACHMENTS = Capability(
     pb.CAPABILITY_ATTACHMENTS,
     name="Attachments",
@@ -180,6 +186,7 @@ KNOWN = (
     SECURE_AGGREGATION,
     IDENTITY_KEYS,
     ATTESTATIONS,
+    PACKED_MASKS,
     ATTACHMENTS,
     TABLES,
     STABLE_SPLIT,

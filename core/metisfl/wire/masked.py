@@ -2,6 +2,8 @@
 
 It contains the values of all tensors in the order of the model's segments. They are unsigned and wrap at 2³²
 (`metisfl.secure_aggregation`). The section declares them as int32, which models may have; the bytes are the same.
+
+If the roster has shifts, the vector is packed (`metisfl.secure_aggregation.packing`), and its length depends on them.
 """
 
 from __future__ import annotations
@@ -12,18 +14,39 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl.secure_aggregation.fixed_point import PIECES
-from metisfl.wire.layout import Buffer, Layout, Segment, TensorSpec, is_float
+from metisfl.secure_aggregation.packing import Packing, Shifts
+from metisfl.wire.codecs import Codec, Encoding
+from metisfl.wire.layout import Buffer, Layout, Segment, TensorSpec, is_float, numpy_dtype
+from metisfl.wire.sections import Sections
 
 _NAME = "masked"
 
 
-def masked_layout(model: Layout) -> Layout:
-    """The layout of a model's masked update."""
-    return Layout((TensorSpec(_NAME, "int32", (masked_words(model),)),))
+def masked_sections(model: Layout, packing: Packing | None = None) -> Sections:
+    """The sections of a model's masked update."""
+    words = masked_words(model) if packing is None else packing.words
+    return Sections.of(Encoding(Layout((TensorSpec(_NAME, "int32", (words,)),)), Codec.FLOAT32, updates=True))
+
+
+def packing_of(model: Layout, shifts: Shifts, session: str) -> Packing | None:
+    """None without shifts. Raises SecureAggregationError if they do not fit the model."""
+    return Packing(masked_words(model), quantised_tensors(model), shifts, session) if shifts else None
+
+
+def quantised_tensors(model: Layout) -> list[slice]:
+    """The position of each trained tensor in the vector, in ascending order."""
+    positions = []
+    for segment, part in masked_parts(model):
+        start = part.start
+        for tensor in model.tensors if is_quantised(segment) else ():
+            if tensor.trainable and numpy_dtype(tensor.dtype) == segment.dtype:
+                positions.append(slice(start, start + tensor.elements))
+                start += tensor.elements
+    return positions
 
 
 def masked_words(model: Layout) -> int:
-    """The length of the vector."""
+    """The length of the vector, unless it is packed."""
     return sum(map(_words, model.segments))
 
 

@@ -12,7 +12,7 @@ from metisfl.wire.compression import Compression, Zstd
 from metisfl.wire.control_variates import control_layout
 from metisfl.wire.encrypted import encrypted_layout, update_layout
 from metisfl.wire.layout import Layout
-from metisfl.wire.masked import masked_layout
+from metisfl.wire.masked import masked_sections
 from metisfl.wire.sections import Sections
 
 
@@ -90,7 +90,12 @@ class Transport:
 
     def upload(self, layout: Layout) -> Encoding:
         """The encoding of training results, before masking or encryption."""
-        return Encoding(layout, self.codec, self.fraction, self.updates)
+        return Encoding(layout, Codec.FLOAT32 if self.scheme.facts.masked else self.codec, self.fraction, self.updates)
+
+    @property
+    def packs(self) -> bool:
+        """Whether masked updates may be packed into 16 bits. The codec itself then only applies to downloads."""
+        return self.scheme.facts.masked and not self.codec.lossless
 
     def download_sections(self, layout: Layout) -> Sections:
         """The sections of a download. Raises LayoutError if the model cannot have control variates."""
@@ -102,9 +107,9 @@ class Transport:
         return self.codec is Codec.INT4
 
     def upload_sections(self, layout: Layout) -> Sections:
-        """The sections of an upload. Raises LayoutError as above."""
+        """The sections of an upload, unless it is packed. Raises LayoutError as above."""
         if self.scheme.facts.masked:
-            return Sections.of(Encoding(masked_layout(layout), Codec.FLOAT32, updates=True))
+            return masked_sections(layout)
         sent = update_layout(self.scheme, layout) if self.scheme.facts.encrypted else layout
         return Sections.of(self.upload(sent), self._control(layout))
 

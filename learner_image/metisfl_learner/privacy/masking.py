@@ -20,12 +20,13 @@ from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.identities import Identities, Told
 from metisfl.secure_aggregation.learner_session import LearnerSession
+from metisfl.secure_aggregation.packing import SPARE_WORDS, Packing
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import accumulated_steps, relative_weight
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
-from metisfl.wire.masked import is_quantised, masked_parts, masked_values
+from metisfl.wire.masked import is_quantised, masked_parts, masked_sections, masked_values, packing_of
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.protection import Protection, model_digest
 from metisfl_learner.terms import Terms
@@ -185,7 +186,7 @@ class Masks(Protection):
         assert session.roster is not None
         terms = self._terms
         weighing = [session.roster.largest_examples, terms.clipping_range, terms.clip_norm, terms.local_momentum]
-        return json.dumps([*task, *weighing])
+        return json.dumps([*task, *weighing, *session.roster.shifts])
 
     async def protect(self, result: Result, encoder: UpdateEncoder) -> Result:
         """Waits until the keys have been exchanged."""
@@ -219,9 +220,9 @@ class Masks(Protection):
     def _mask(self, session: _Session, result: Result, encoder: UpdateEncoder) -> Content:
         assert session.roster is not None
         # The update stays as it is: if the controller restarts, it is masked again, with new keys.
-        (update,), section = result.content.buffers, aligned_zeros(encoder.uploads.nbytes)
+        (update,), section = result.content.buffers, aligned_zeros(encoder.uploads.nbytes + 4 * SPARE_WORDS)
         layout = encoder.layout
-        vector = masked_values(section)
+        vector = masked_values(section)[:-SPARE_WORDS]
         quantisation = Quantisation(self._terms.clipping_range, len(session.roster.members))
         largest = session.roster.largest_examples
         weight = self._weight(result.report, largest)
@@ -246,8 +247,10 @@ class Masks(Protection):
                 private=f"{clipped} of {len(vector)} values",
             )
         told = Told(self._statement(session, result.trained_from), self._comparison.for_training)
-        session.secrets.mask(vector, self._threads, told)
-        return Content.of(pb.UPLOAD_KIND_UPDATE, encoder.uploads, section)
+        if (packing := _packing(session.roster, encoder)) is not None:
+            vector = packing.pack(masked_values(section))
+        session.secrets.mask(vector, self._threads, told, packing is not None)
+        return Content.of(pb.UPLOAD_KIND_UPDATE, masked_sections(layout, packing), section[: vector.nbytes])
 
     def _weight(self, report: pb.TrainingReport, largest: int) -> float:
         if report.batches < 1:
@@ -256,6 +259,13 @@ class Masks(Protection):
         if self._terms.HasField("local_momentum"):
             weight /= accumulated_steps(report.batches, self._terms.local_momentum)
         return weight
+
+
+def _packing(roster: pb.Roster, encoder: UpdateEncoder) -> Packing | None:
+    """Raises SecureAggregationError."""
+    if roster.shifts and not encoder.transport.packs:
+        raise SecureAggregationError("the controller asks for 16 bits, and this learner has agreed to codec Float32")
+    return packing_of(encoder.layout, tuple(roster.shifts), roster.session)
 
 
 def _roster(message: pb.Roster) -> Roster:

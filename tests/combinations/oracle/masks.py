@@ -16,9 +16,11 @@ def check_uploads(record: Record) -> None:
     for upload in record.uploads:
         if plan.masks_members or plan.encrypted or upload.learner in plan.learners:
             assert _is_masked(bytes.fromhex(upload.payload)), f"{upload.learner} sent {upload.task} without masks"
+    if plan.packs:
+        assert any(len(bytes.fromhex(each.payload)) < 3 * model.SIZE for each in record.uploads), "nothing was packed"
 
 
 def _is_masked(payload: bytes) -> bool:
     """Without masks, the model's zeros are equal words, also after quantisation. Two may be equal by chance."""
     words = np.frombuffer(payload, np.uint32)[: model.SIZE]
-    return len(set(words)) >= model.SIZE - 1
+    return len(set(words)) >= max(len(words), model.SIZE // 2) - 1

@@ -74,7 +74,7 @@ def _change(record: Record, part: Contribution) -> np.ndarray:
 
 def _uploaded(plan: Plan, member: str, change: np.ndarray, residuals: dict[str, np.ndarray]) -> np.ndarray:
     """A change as the controller decodes it. Updates the member's residual of TopK."""
-    match codec := plan.row["codec"]:
+    match codec := "Float32" if plan.packs else plan.row["codec"]:
         case "Float32":
             return change
         case "TopK":
@@ -88,4 +88,7 @@ def _uploaded(plan: Plan, member: str, change: np.ndarray, residuals: dict[str, 
 def _tolerance(plan: Plan) -> float:
     """Relative to the largest value: four roundings to the dtype, and the arithmetic of codecs and masks."""
     arithmetic = 1e-6 if plan.has("masks") or plan.row["codec"] != "Float32" else 1e-12
+    if plan.packs:
+        # Four members round by less than 2⁻¹⁰ of the previous sum each. Server optimisers multiply that.
+        arithmetic = 4 * 2**-10 * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
     return 2 * float(ml_dtypes.finfo(plan.row["dtype"]).eps) + arithmetic

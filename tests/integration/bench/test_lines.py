@@ -35,6 +35,15 @@ def test_training_time_codec_and_overlap_are_reported() -> None:
     assert 0.25 < result["bytes_up_over_float32"] < 0.3
 
 
+@pytest.mark.slow
+def test_masks_with_int4_send_a_third_of_the_bytes() -> None:
+    result = bench("lines", "--sites", "3", "--parameters", "100000", "--masked", "--codec", "Int4")
+
+    assert result["bytes_up_over_float32"] == pytest.approx(0.5, rel=0.01)
+    assert result["bytes_down_over_float32"] < 0.15
+    assert result["ratio"] > 1
+
+
 def test_masks_need_enough_sites() -> None:
     done = run("lines", "--sites", "2", "--masked")
     assert (done.returncode, "3 sites or more" in done.stderr) == (1, True)

@@ -148,6 +148,7 @@ VALID = {
     "masks per group with overSelect": masked_per_group(
         2, {"replicas": 4}, protocol={"synchronous": {"overSelect": 1}}
     ),
+    **{f"masks and {name}": masked(transport={"codec": name}) for name in ("BFloat16", "Float16", "Int8", "Int4")},
     "masks by default": masked(secure={}),
     "privacy without anything": changed("spec.privacy", {}),
     "masks for a mean": masked(
@@ -523,8 +524,7 @@ INVALID_BY_RULE = {
     **{f"masks and {rule}": masked(9, aggregation={"rule": rule}) for rule in ("FedRec", "Scaffold", "Median", "Krum")},
     "masks and weights known late": masked(aggregation={"weighting": "CompletedBatches"}),
     "masks and kept updates": masked(aggregation={"keepUpdates": 1}),
-    **{f"masks and {name}": masked(transport={"codec": name}) for name in ("BFloat16", "Float16", "Int8", "TopK")},
-    "masks and Int4": masked(transport={"codec": "Int4"}),
+    "masks and TopK": masked(transport={"codec": "TopK"}),
     "masks for too few": masked(2),
     "masks for too few selected": masked(9, selection={"type": "RoundRobin", "roundRobin": {"learners": 2}}),
     "masks for too many": masked(1001),

@@ -36,5 +36,5 @@ class ClearSummation:
     def update(self, learner: str, task_id: str) -> AbstractAsyncContextManager[Download | None]:
         return nullcontext()
 
-    async def before_finish(self, commit: m.CommitRound) -> m.SummationFailed | m.AggregationFailed | None:
+    async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         return None

@@ -36,5 +36,5 @@ class Summation(Protocol):
     def update(self, learner: str, task_id: str) -> AbstractAsyncContextManager[Download | None]:
         """Another learner's upload, while this learner downloads it; None if it may not."""
 
-    async def before_finish(self, commit: m.CommitRound) -> m.SummationFailed | m.AggregationFailed | None:
+    async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         """Make the sum usable for the rule. Returns the failure, if there is one."""

@@ -9,8 +9,11 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.packing import ROOM, Shifts, WrappedSumError, shifts_after
+from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl.spec import FederationSpec
+from metisfl.wire.masked import masked_sections, packing_of
 from metisfl_controller.aggregation.masked import Contribution, MaskedMean
 from metisfl_controller.aggregation.registry import masked_rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext
@@ -25,6 +28,9 @@ from metisfl_controller.state.committed import CommittedState
 
 DOMINANT_FRACTION = 0.9
 """From this fraction of a sum's weight on, the other updates hardly hide a learner's own."""
+
+ROOM_GROWTH = 4
+"""After each wrap, sums get this many times more room. So updates that vary a lot soon keep their 32 bits."""
 
 
 async def stored_progress(committed: CommittedState) -> masks.SumStored | masks.SumDiscarded | None:
@@ -53,6 +59,10 @@ class MaskedSummation(ClearSummation):
         self._connections = connections
         self._background = background
         self._steps = StepEncoder()
+        self._packs = self._committed.transport.packs and not spec.aggregation.deterministic
+        self._room = float(ROOM)
+        self._roster: Roster | None = None
+        """That of the latest session."""
 
     def rule_of(self, context: RuleContext) -> Rule:
         self._rule = masked_rule_of(context, self._clipping_range, self._engine.threads)
@@ -64,6 +74,7 @@ class MaskedSummation(ClearSummation):
         committed = self._committed
         content = await committed.in_store(lambda: committed.store.read_masked_sum(committed.allocate))
         await self._engine.begin(self._rule, await self._versions.serving.base())
+        await self._expect(progress.masked.roster, progress.masked.shifts)
         await self._engine.run(lambda: self._rule.take_sum(content))
         self._versions.accepted.update(progress.masked.reports)
 
@@ -73,6 +84,8 @@ class MaskedSummation(ClearSummation):
         await self._committed.in_store(self._committed.store.discard_masked_sum)
 
     def execute(self, command: m.SummationCommand) -> None:
+        if isinstance(command, masks.SendRoster) and command.roster is not self._roster:
+            self._expect(command.roster, command.shifts)
         if isinstance(command, masks.LearnerStep):
             self._connections.send(command.task.learner, self._steps.encode(command))
         elif isinstance(command, masks.StoreSum):
@@ -80,13 +93,25 @@ class MaskedSummation(ClearSummation):
         else:
             raise TypeError(f"{type(command).__name__} is not a command for masked updates")
 
+    def _expect(self, roster: Roster, shifts: Shifts) -> asyncio.Task[None]:
+        """Take uploads in the format of this session from now on. Those of earlier sessions no longer count."""
+        committed, self._roster = self._committed, roster
+        assert committed.layout is not None
+        packing = packing_of(committed.layout, shifts, roster.session)
+        if (sections := masked_sections(committed.layout, packing)) != committed.uploads:
+            committed.uploads = sections
+        return self._background.start(self._versions.in_turn(lambda: self._rule.expect(packing)))
+
     def receive(self, learner: str, reply: pb.MaskingReply) -> None:
         self._connections.handle(event_of(learner, reply))
 
-    async def before_finish(self, commit: m.CommitRound) -> m.SummationFailed | m.AggregationFailed | None:
+    async def before_finish(self, commit: m.CommitRound) -> m.Event | None:
         assert isinstance(commit.before_finish, masks.RemoveMasks)
         try:
             await self._remove_masks(commit.before_finish)
+        except WrappedSumError:
+            self._room *= ROOM_GROWTH
+            return masks.SumWrapped(commit.before_finish.masked.commit)
         except SecureAggregationError as error:
             # The round is not repeated. By analysing the answers further than `Unmasking` does, the controller might
             # still remove the masks, and could then compare the sum with another one that lacks one learner.
@@ -117,6 +142,9 @@ class MaskedSummation(ClearSummation):
         ]
         await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions))
         self._warn_of_dominant_weight(masked, contributions)
+        if self._packs:
+            magnitudes = await self._engine.run(self._rule.magnitudes)
+            self._connections.handle(masks.SumMeasured(shifts_after(magnitudes, len(contributions), self._room)))
 
     def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:
         # FedNova also divides updates by their steps, but that only makes their sizes comparable.

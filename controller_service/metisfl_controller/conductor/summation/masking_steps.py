@@ -50,6 +50,7 @@ class StepEncoder:
                 members=map(to_message, roster.members),
                 min_contributors=roster.min_contributors,
                 largest_examples=command.largest_examples,
+                shifts=command.shifts,
             )
         message = pb.Roster(position=command.position)
         message.MergeFrom(self._members)

@@ -41,6 +41,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """MaskingKeys.identity."""
     CAPABILITY_ATTESTATIONS: _Capability.ValueType  # 72
     """TrainingReport.attestation and SumMessage.attestation."""
+    CAPABILITY_PACKED_MASKS: _Capability.ValueType  # 116
+    """Roster.shifts."""
     CAPABILITY_ATTACHMENTS: _Capability.ValueType  # 6
     """Task.download and Task.granted."""
     CAPABILITY_PRIVATE_TRAINING: _Capability.ValueType  # 30
@@ -90,6 +92,8 @@ CAPABILITY_IDENTITY_KEYS: Capability.ValueType  # 5
 """MaskingKeys.identity."""
 CAPABILITY_ATTESTATIONS: Capability.ValueType  # 72
 """TrainingReport.attestation and SumMessage.attestation."""
+CAPABILITY_PACKED_MASKS: Capability.ValueType  # 116
+"""Roster.shifts."""
 CAPABILITY_ATTACHMENTS: Capability.ValueType  # 6
 """Task.download and Task.granted."""
 CAPABILITY_PRIVATE_TRAINING: Capability.ValueType  # 30
@@ -489,7 +493,7 @@ class JoinResponse(_message.Message):
     federation: _builtins.str
     federation_uid: _builtins.str
     codec: _model_pb2.Codec.ValueType
-    """For uploads, and also for downloads, except that models are downloaded as Float32 with TopK and Int4."""
+    """For uploads without masks, and for downloads, except that models are downloaded as Float32 with TopK and Int4."""
     topk_fraction: _builtins.float
     """TopK: the fraction of each segment's elements that is kept, above 0 and at most 1."""
     compression: _model_pb2.Compression.ValueType
@@ -1049,6 +1053,7 @@ class Roster(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     MIN_CONTRIBUTORS_FIELD_NUMBER: _builtins.int
     LARGEST_EXAMPLES_FIELD_NUMBER: _builtins.int
+    SHIFTS_FIELD_NUMBER: _builtins.int
     session: _builtins.str
     position: _builtins.int
     """The addressee's."""
@@ -1059,6 +1064,10 @@ class Roster(_message.Message):
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MaskingKeys]:
         """In the order of the ring."""
 
+    @_builtins.property
+    def shifts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """If set, updates are packed: one for each trained tensor (metisfl.secure_aggregation.packing)."""
+
     def __init__(
         self,
         *,
@@ -1067,10 +1076,11 @@ class Roster(_message.Message):
         position: _builtins.int = ...,
         min_contributors: _builtins.int = ...,
         largest_examples: _builtins.int = ...,
+        shifts: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["largest_examples", b"largest_examples", "members", b"members", "min_contributors", b"min_contributors", "position", b"position", "session", b"session"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["largest_examples", b"largest_examples", "members", b"members", "min_contributors", b"min_contributors", "position", b"position", "session", b"session", "shifts", b"shifts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Collection, Mapping, Set
 
+from metisfl.secure_aggregation.packing import Shifts
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.masked import messages as masks
@@ -32,8 +33,10 @@ class KeyExchange:
         largest_examples: Callable[[Collection[TaskId]], int],
         emit: Callable[[m.Command], None],
         now: float,
+        shifts: Shifts = (),
     ) -> None:
-        """`session`: its unique id."""
+        """`session`: its unique id. `shifts`: how updates are packed."""
+        self.shifts = shifts
         self.roster: Roster | None = None
         """Set once it is fixed."""
         self.tasks: tuple[TaskId, ...] = ()
@@ -136,7 +139,7 @@ class KeyExchange:
 
     def _send_roster(self, task: TaskId) -> None:
         assert self.roster is not None
-        self._emit(masks.SendRoster(task, self.roster, self._positions[task], self.largest_examples))
+        self._emit(masks.SendRoster(task, self.roster, self._positions[task], self.largest_examples, self.shifts))
 
     def _pass_shares(self, task: TaskId) -> None:
         assert self.shared is not None

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from metisfl.secure_aggregation.packing import Shifts
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl_controller.rounds.messages import CommitRound, SummationCommand, SummationEvent
@@ -28,6 +29,7 @@ class MaskedSum:
     """The training reports of the contributors."""
 
     largest_examples: int
+    shifts: Shifts = ()
 
     @property
     def contributors(self) -> frozenset[int]:
@@ -85,6 +87,20 @@ class SumDiscarded(SummationEvent):
     commit: CommitRound
 
 
+@dataclass(frozen=True)
+class SumMeasured(SummationEvent):
+    """The masks were removed from a sum, and its size suggests these shifts for the next round."""
+
+    shifts: Shifts
+
+
+@dataclass(frozen=True)
+class SumWrapped(SummationEvent):
+    """The masks were removed from a packed sum, and it does not match its check values. It becomes no version."""
+
+    commit: CommitRound
+
+
 # Commands
 
 
@@ -97,6 +113,7 @@ class SendRoster(SummationCommand):
     position: int
     largest_examples: int
     """Number of examples with weight 1."""
+    shifts: Shifts = ()
 
 
 @dataclass(frozen=True)

@@ -5,6 +5,9 @@ exactly one masked update. The training for an earlier task is used for the new 
 
 Until its sum is stored, a round stays open across sessions, and replaces missing participants like a round in the
 clear. After that, only the same contributors may repeat it.
+
+With a codec, the previous sum decides how updates are packed. The first round of a controller, and a round that is
+repeated, are not packed. So a round wraps at most once.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from collections.abc import Callable, Collection, Mapping, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
+from metisfl.secure_aggregation.packing import Shifts
 from metisfl.secure_aggregation.weights import relative_weight
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
@@ -58,6 +62,9 @@ class MaskedTraining(RoundTraining):
         """That round, if this controller ran it."""
         self._required: frozenset[str] = frozenset()
         """The contributors of an earlier sum of this round, if there was one. See `_repeat`."""
+        self._shifts: Shifts = ()
+        self._wrapped: m.CommitRound | None = None
+        """Set from a wrapped sum until the next step."""
 
     # ---- a round's course
 
@@ -101,6 +108,8 @@ class MaskedTraining(RoundTraining):
         return opened
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
+        if self._wrapped is not None:
+            return self._repeat_wrapped(self._wrapped)
         if self._opening is not None:
             return self._next_opening_step(self._opening, now)
         open_round, exchange = self._open, self._exchange
@@ -168,7 +177,8 @@ class MaskedTraining(RoundTraining):
         assert self._plan.min_contributors is not None
         self._sessions += 1
         session = str(self._task(open_round, "all"))
-        self._exchange = KeyExchange(session, self._plan.min_contributors, self._largest_examples, self._emit, now)
+        needed, shifts = self._plan.min_contributors, () if self._required else self._shifts
+        self._exchange = KeyExchange(session, needed, self._largest_examples, self._emit, now, shifts)
         self._reports, self._without_keys = {}, set()
         open_round.min_updates = max(self._plan.min_updates, len(self._required))
         if open_round.evaluation is not None and open_round.evaluation.settled:
@@ -244,7 +254,7 @@ class MaskedTraining(RoundTraining):
 
     @property
     def closing(self) -> bool:
-        return self._opening is not None
+        return self._opening is not None or self._wrapped is not None
 
     def commit(self) -> None:
         if self._opened is None:
@@ -272,16 +282,27 @@ class MaskedTraining(RoundTraining):
         self._repeat(commit)
         return BeginAgain()
 
+    def _repeat_wrapped(self, commit: m.CommitRound) -> BeginAgain:
+        """The controller knows this sum except for its highest bits, so the rule of `_repeat` applies. Nobody has
+        failed, so the round is also repeated after its last attempt."""
+        message = (
+            f"round {commit.number}: the sum of the masked updates grew too much for 16 bits, and was discarded; the "
+            "round begins again with 32 bits and the same contributors"
+        )
+        self._emit(m.Warn(WarningReason.ROUND_REPEATED, message, round=commit.number))
+        self._wrapped = None
+        self._repeat(commit)
+        return BeginAgain()
+
     def _closing_command(self, closed: OpenRound) -> m.Command:
         exchange, commit = self._exchange, self._commit_round(closed)
         assert exchange is not None
         assert exchange.roster is not None
         assert exchange.shared is not None
         reports = {task: self._reports[task] for task in commit.tasks}
+        largest, shifts = exchange.largest_examples, exchange.shifts
         return masks.StoreSum(
-            masks.MaskedSum(
-                commit, exchange.roster, exchange.tasks, exchange.shared, reports, exchange.largest_examples
-            )
+            masks.MaskedSum(commit, exchange.roster, exchange.tasks, exchange.shared, reports, largest, shifts)
         )
 
     # ---- what learners do
@@ -294,6 +315,10 @@ class MaskedTraining(RoundTraining):
                 self._opening = Opening(masked, self._learners.ready, self._emit, now)
             case masks.SumDiscarded(commit):
                 self._repeat(commit)
+            case masks.SumMeasured(shifts):
+                self._shifts = shifts
+            case masks.SumWrapped(commit):
+                self._wrapped = commit
             case masks.ContributorsConfirmed(task, signature) if self._opening:
                 self._opening.confirmed(task, signature)
             case masks.SharesOpened(task, shares) if self._opening:

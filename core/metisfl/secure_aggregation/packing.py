@@ -1,0 +1,222 @@
+"""Sixteen bits for each value of a masked update, with a check that shows whether the sum fits.
+
+A learner first writes its update as 32-bit integers (`quantisation`). Each trained tensor has a *shift* s, the same for
+all learners of a session. The learner divides its integers by 2^s, and rounds up or down at random, so that the result
+is unbiased. It packs two of them into one word, as a + 2¹⁶·b modulo 2³². Because a is not reduced first, the sum of the
+words is Σa + 2¹⁶·Σb. So only the sums have to fit into 16 bits, and the values of single learners do not.
+
+A sum that does not fit *wraps*, and looks like any other. So learners append two check values Σ rⱼvⱼ modulo 2⁶⁴ of
+their rounded values v, with public factors r that are new in each session. These are added up like the update, and the
+controller compares them with those of the sums that it has unpacked. The factors are odd, so a single wrong value is
+always noticed. Several are missed with a probability below 2⁻⁵⁶, whatever they are. A modulus of 2³² would not do,
+because an error of 2³⁰ passes each such check in one of four sessions.
+
+What the controller learns:
+
+- The packed sum and its check values follow from the sums of the rounded values, also if those wrap.
+- No shift gives finer values than 32 bits do. A large one adds noise, and favours no learner.
+- The random numbers must be secret. With known ones and a large shift, a sum would tell for each value whether the
+  learner with the largest number has rounded up.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import secrets
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple, TypeAlias
+
+import numpy as np
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from numpy.typing import NDArray
+
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.masks import CHECK_WORDS, PER_BLOCK
+
+Shifts: TypeAlias = tuple[int, ...]
+"""For each trained tensor, from 0 to MAX_SHIFT, or WIDE. Empty if a session neither packs nor has check values."""
+
+WIDE = -1
+"""The tensor keeps 32 bits."""
+
+MAX_SHIFT = 15
+"""With this, 16 bits cover every sum of `quantisation`."""
+
+SPARE_WORDS = PER_BLOCK + CHECK_WORDS
+"""A packed vector is at most this much longer than the plain one."""
+
+_BLOCK = 1 << 15
+"""Part of the format: the first half of a block's values are the low halves of its words."""
+
+_HALF_RANGE = 1 << 15
+_CHECKS = CHECK_WORDS // 2
+
+
+class WrappedSumError(SecureAggregationError):
+    """The check values do not match: a sum has wrapped, a mask is left over, or a learner is faulty."""
+
+
+class _Block(NamedTuple):
+    plain: slice
+    packed: slice
+    shift: int
+
+
+@dataclass(frozen=True)
+class Packing:
+    """The format of one session's vectors. Raises SecureAggregationError unless `shifts` fit `tensors`."""
+
+    plain_words: int
+    """Length of the vector with 32 bits for each value."""
+
+    tensors: Sequence[slice]
+    """Positions of the trained tensors in it, in ascending order. Other words stay as they are."""
+
+    shifts: Shifts
+    session: str
+
+    def __post_init__(self) -> None:
+        if len(self.shifts) != len(self.tensors) or not all(WIDE <= shift <= MAX_SHIFT for shift in self.shifts):
+            raise SecureAggregationError(
+                f"the roster needs a shift from {WIDE} to {MAX_SHIFT} for each of {len(self.tensors)} trained tensors"
+            )
+
+    @property
+    def words(self) -> int:
+        """Length of the packed vector. Its check values begin with a block of the masks."""
+        return -(-self._end // PER_BLOCK) * PER_BLOCK + CHECK_WORDS
+
+    def pack(self, vector: NDArray[np.uint32]) -> NDArray[np.uint32]:
+        """Pack in place, and return the packed part. `vector`: the plain words, followed by SPARE_WORDS others. Values
+        with a shift above 0 must be below 2³⁰ in magnitude."""
+        cipher = Cipher(algorithms.AES128(secrets.token_bytes(16)), modes.CTR(bytes(16))).encryptor()
+        check = _Check(self.session, self._blocks)
+        for index, (plain, packed, shift) in enumerate(self._blocks):
+            values = vector[plain].view(np.int32)
+            if shift > 0:
+                values += np.frombuffer(cipher.update(bytes(2 * len(values))), np.uint16) & ((1 << shift) - 1)
+                values >>= shift
+            check.add(index, values)
+            words, half = vector[plain], packed.stop - packed.start
+            words[: len(words) - half] += words[half:] << 16
+            vector[packed] = words[:half]
+        vector[self._end : self.words] = 0
+        vector[self.words - CHECK_WORDS : self.words] = check.words
+        return vector[: self.words]
+
+    def unpack(self, vector: NDArray[np.uint32], done: Callable[[NDArray[np.uint32]], None] = lambda _: None) -> None:
+        """Turn the unmasked sum at the start of `vector` into that of the plain words, in place. `done`: gets each part
+        that is finished. Raises WrappedSumError, after which `vector` has no meaning."""
+        expected = vector[self.words - CHECK_WORDS : self.words].copy()
+        check = _Check(self.session, self._blocks)
+        for index, (plain, packed, shift) in reversed(list(enumerate(self._blocks))):
+            words, values = vector[packed].view(np.int32).copy(), vector[plain].view(np.int32)
+            low, high = values[: len(words)], values[len(words) :]
+            low[...] = words if shift == WIDE else words.astype(np.int16)
+            np.right_shift((words - low)[: len(high)], 16, out=high)
+            check.add(index, values)
+            values <<= max(shift, 0)
+            done(vector[plain])
+        if not np.array_equal(check.words, expected):
+            raise WrappedSumError("the sum of the updates does not match its check values")
+
+    @property
+    def _end(self) -> int:
+        return self._blocks[-1].packed.stop if self._blocks else 0
+
+    @cached_property
+    def _blocks(self) -> list[_Block]:
+        blocks, at = [], 0
+        for first, end, shift in self._ranges():
+            for start in range(first, end, _BLOCK):
+                count = min(_BLOCK, end - start)
+                words = count if shift == WIDE else -(-count // 2)
+                blocks.append(_Block(slice(start, start + count), slice(at, at + words), shift))
+                at += words
+        return blocks
+
+    def _ranges(self) -> Iterator[tuple[int, int, int]]:
+        at = 0
+        for tensor, shift in zip(self.tensors, self.shifts, strict=True):
+            yield at, tensor.start, WIDE
+            yield tensor.start, tensor.stop, shift
+            at = tensor.stop
+        yield at, self.plain_words, WIDE
+
+
+class _Check:
+    """The factor of a value is the product of one for its block and one for its place in the block."""
+
+    def __init__(self, session: str, blocks: Sequence[_Block]) -> None:
+        longest = max((block.plain.stop - block.plain.start for block in blocks), default=0)
+        stream = hashlib.shake_128(f"metisfl/check/{session}".encode()).digest(8 * _CHECKS * (longest + len(blocks)))
+        factors = np.frombuffer(stream, "<u8").reshape(_CHECKS, -1) | np.uint64(1)
+        self._of_places, self._of_blocks = factors[:, :longest], factors[:, longest:]
+        self._totals = np.zeros(_CHECKS, np.uint64)
+
+    def add(self, block: int, values: NDArray[np.int32]) -> None:
+        sums = self._of_places[:, : len(values)] @ values.astype(np.int64).view(np.uint64)
+        self._totals += sums * self._of_blocks[:, block]
+
+    @property
+    def words(self) -> NDArray[np.uint32]:
+        return self._totals.view(np.uint32)
+
+
+# ---- choosing the shifts
+
+ROOM = 16
+"""A sum may be this many times as large as in the previous round."""
+
+MAX_ERROR = 0.1
+"""A tensor stays wide if the expected error of its sum is more than this fraction of its root mean square."""
+
+_SPREAD = 8
+"""The largest value of a tensor counts as at least this many root mean squares, which costs little precision."""
+
+_FEWEST = 16
+"""The sums of smaller tensors vary too much from round to round, and packing them saves nothing."""
+
+
+class Magnitude(NamedTuple):
+    """Of the 32-bit sum of one tensor."""
+
+    elements: int
+    largest: int
+    squares: float
+
+    @classmethod
+    def of(cls, values: NDArray[np.int32]) -> Magnitude:
+        floats = values.astype(np.float32)
+        return cls(len(values), int(np.abs(floats).max(initial=0)), float(np.einsum("i,i", floats, floats)))
+
+    @classmethod
+    def together(cls, parts: Sequence[Magnitude]) -> Magnitude:
+        largest = max((part.largest for part in parts), default=0)
+        return cls(sum(part.elements for part in parts), largest, sum(part.squares for part in parts))
+
+
+def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = ROOM, *, exact: bool = False) -> Shifts:
+    """The shifts for the round after a sum with these magnitudes. `exact`: values must not be rounded again.
+
+    Each tensor has its own, because the changes of one can be thousands of times those of another. A tensor that has
+    not changed is expected to be like the whole model.
+    """
+    whole = Magnitude.together(tensors)
+
+    def shift_of(tensor: Magnitude) -> int:
+        like = tensor if tensor.largest else whole
+        if tensor.elements < _FEWEST or not like.largest:
+            return WIDE
+        rms = math.sqrt(like.squares / like.elements)
+        needed = room * max(like.largest, min(whole.largest, _SPREAD * rms))
+        shift = min(MAX_SHIFT, max(0, math.ceil(math.log2(needed / _HALF_RANGE))))
+        # The variance of one rounding is a sixth of the squared step, on average.
+        is_precise = not exact and 2**shift * math.sqrt(contributors / 6) <= MAX_ERROR * rms
+        return shift if shift == 0 or is_precise else WIDE
+
+    shifts = tuple(map(shift_of, tensors))
+    return shifts if any(shift != WIDE for shift in shifts) else ()
