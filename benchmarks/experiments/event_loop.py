@@ -2,6 +2,8 @@
 
 That thread limits the rate on any number of cores. The runs have the default set-up, with mutual TLS and stored
 versions, and learners that do not train. gRPC encrypts in its own threads in one run, and on the loop in the next.
+
+The controller's threads also share the interpreter's lock, so the time for which they hold it is a second limit.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ Sites are simulated in one process, with the product's questions, noise, budgets
 In `scaling`, each site has 2,000 rows, of which it trains on 1,600. There are 20 log-normal columns, whose declared
 `max` is two to four times their 99.99th percentile. A logistic regression is trained for ten rounds of one epoch, with
 batches of 200 and the best of six learning rates. The AUC is that on 20,000 other rows.
+
+`noise` compares the deviation of 50,000 draws with what is charged, in multiples of the sensitivity: 6.678 for each of
+the two sums of the statistics, and 1.493 for the histogram of one version. `epsilon` compares a learner's accounts
+after two sums and ten rounds, or after four evaluations, for ε = 1, 3 and 8, sampling rates of 0.01 and 0.125, and 8
+and 100 steps in a round.
 """
 
 from __future__ import annotations

@@ -47,32 +47,44 @@ class ControllerMetrics:
         def histogram(name: str, text: str) -> Histogram:
             return Histogram(name, text, ("federation",), registry=of_rounds, buckets=_SECONDS).labels(**labels)
 
-        self.round = gauge("metisfl_round", "Current round, or the last one if none is open").labels(**labels)
+        self.round = gauge("metisfl_round", "Current round, or the last committed one if none is open").labels(**labels)
         self.model_version = gauge("metisfl_model_version", "Newest committed model version").labels(**labels)
         self.rounds_committed = counter("metisfl_rounds_committed", "Rounds committed by this process").labels(**labels)
-        self.round_seconds = histogram("metisfl_round_seconds", "Whole rounds, from dispatch to commit")
-        self.aggregation_seconds = histogram("metisfl_aggregation_seconds", "Kernel time of a round, fold and finish")
-        self.commit_seconds = histogram("metisfl_commit_seconds", "Writing and syncing a model version")
+        self.round_seconds = histogram(
+            "metisfl_round_seconds", "Duration of a round, from its first task to its commit"
+        )
+        self.aggregation_seconds = histogram(
+            "metisfl_aggregation_seconds", "Time spent aggregating the updates of a round"
+        )
+        self.commit_seconds = histogram("metisfl_commit_seconds", "Time to write and sync a model version")
         self.update_staleness = Histogram(
             "metisfl_update_staleness",
-            "Staleness of updates: number of versions since the one that it was trained from",
+            "Number of versions that were committed while an update was trained; 0 in synchronous rounds",
             ("federation",),
             registry=of_rounds,
             buckets=_STALENESS,
         ).labels(**labels)
         self._learners = gauge(
-            "metisfl_learners", "Learners by state: desired, connected, ready, participating", "state"
+            "metisfl_learners",
+            "Learners that train, by state: desired (expected), connected (with an open task stream), ready (able to "
+            "take tasks), participating (in the current round)",
+            "state",
         )
         transferred = counter(
             "metisfl_transfer_bytes",
-            "Model payload bytes: sent to and received from learners",
+            "Bytes of models after encoding and compression, by direction: sent to learners, received from them",
             "direction",
             registry=of_rounds,
         )
         # Looked up once, because these two are updated for every chunk.
         self._sent = transferred.labels(federation, "sent")
         self._received = transferred.labels(federation, "received")
-        self._uploads = counter("metisfl_uploads", "Finished uploads by outcome", "outcome", registry=of_rounds)
+        self._uploads = counter(
+            "metisfl_uploads",
+            "Finished uploads by outcome: accepted, duplicate, late, rejected",
+            "outcome",
+            registry=of_rounds,
+        )
         # Start at 0, because a rate needs a value before the first event.
         for outcome in ("accepted", "duplicate", "late", "rejected"):
             self._uploads.labels(federation, outcome)
@@ -87,20 +99,28 @@ class ControllerMetrics:
         self.undefined = counter(
             "metisfl_undefined_metrics", "Values of model metrics that were not finite, and left out of the means"
         ).labels(**labels)
-        self._evaluators = gauge("metisfl_evaluators", "Evaluators by state: desired, connected, working", "state")
+        self._evaluators = gauge(
+            "metisfl_evaluators", "Evaluators by state: desired, connected, working (on a version)", "state"
+        )
         self.evaluations_missed = counter(
             "metisfl_evaluations_missed", "Versions that an evaluator skipped because it was busy or not connected"
         ).labels(**labels)
         self._model_metric = gauge(
             "metisfl_model_metric",
-            "Newest metrics of the model, by metric and by source: Learners, Evaluators",
+            f"Newest metrics of the model by source: Learners, Evaluators; up to {MAX_METRIC_SERIES} names for each",
             "metric",
             "source",
         )
         self._learner_metric = gauge(
-            "metisfl_learner_metric", "Newest metrics of the model on one learner's held-out data", "learner", "metric"
+            "metisfl_learner_metric",
+            f"Newest metrics of the model on one learner's held-out data, for the first {MAX_LEARNER_SERIES} pairs of "
+            "learner and metric; none for sites that join with --no-report",
+            "learner",
+            "metric",
         )
-        self._privacy = gauge("metisfl_privacy_epsilon", "Differential privacy by kind: spent, budget", "kind")
+        self._privacy = gauge(
+            "metisfl_privacy_epsilon", "Epsilon of differential privacy by kind: spent, budget", "kind"
+        )
         self._privacy_incomplete = gauge("metisfl_privacy_incomplete", "1 if the spent epsilon is only a lower bound")
         self._learner_series: set[tuple[str, str]] = set()
         self._federation = federation

@@ -445,7 +445,11 @@ class Learner(ABC):
     input_names: Mapping[str, Any] = MappingProxyType({})
     """What the positions of the model's inputs and outputs mean: lists of names in the model's order, such as
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
-    learner whose list differs from the federation's. It gets columns and classes as text, and other lists hashed."""
+    learner whose list differs from the federation's. It gets columns and classes as text, and other lists hashed.
+    TorchLearner and LightningLearner declare the class names of a torchvision or Hugging Face data set, unless some
+    tensors are personal. TransformersLearner declares the model's labels and the tokenizer's vocabulary. JaxLearner and
+    KerasLearner declare the columns of data frames, and the latter also a data set's `class_names` and the vocabularies
+    of its layers. For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True
     """False if `initial_weights` returns weights that were trained on this learner's data. They then only describe the

@@ -34,10 +34,12 @@ class OperatorMetrics:
         )
         self._refused = Counter(
             "metisfl_operator_statuses_refused",
-            "Status updates that the API server rejected in part",
+            "Status updates that the API server rejected in part; the log lists the fields",
             registry=registry,
         )
-        self._federations = Gauge("metisfl_operator_federations", "Federations by state", ("state",), registry=registry)
+        self._federations = Gauge(
+            "metisfl_operator_federations", f"Federations by state: {', '.join(STATES)}", ("state",), registry=registry
+        )
         self._lag = Gauge(
             "metisfl_operator_watch_lag_seconds",
             "How long the watch has been behind the API server; 0 if it is up to date",

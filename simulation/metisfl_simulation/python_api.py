@@ -55,6 +55,31 @@ def simulate(
     When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
     uninterrupted run. A Flower client must set `train_examples`, from which its simulated time is computed. With
     `training.steps` or protocol SemiSynchronous, it trains one epoch in each task.
+
+    A population has these fields, with their defaults in parentheses:
+
+    - `seed` (0): for all draws of the simulation.
+    - `maxConnected` (10,000): the clients that are connected at once, at most 100,000. With protocol Asynchronous, this
+      many train at once.
+    - `maxIdleRounds` (20): the rounds after which a client that was not selected makes room for another.
+    - `groups`: a list with an entry for each learner group whose clients you describe.
+
+    An entry has these fields:
+
+    - `name`: a learner group of the Federation.
+    - `clients` (the group's size): replaces `replicas`, and so sets the number of partitions. All groups together have
+      at most 10,000,000.
+    - `batchSeconds` (0.001): the time for one batch.
+    - `bytesPerSecond` (unlimited): the speed of the line, in both directions.
+    - `availablePercent` (100): the part of each day in which a client can connect. It begins at a random hour.
+    - `lostPercent` (0): the probability that a client disappears during a training task.
+    - `examples` (the first learner's): the size of the training data, only for simulations without training.
+    - `trace`: a CSV file beside the population file, with one row for each client. It needs the columns `batchSeconds`
+      and `bytesPerSecond`, and can have `lostPercent`, `availablePercent`, `availableFromHour` and `examples`. A column
+      `client` is ignored.
+
+    `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
+    2, sigma: 1}`, from which each client draws its own value once.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

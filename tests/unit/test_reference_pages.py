@@ -12,7 +12,8 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize(
-    ("script", "function"), [("python-docs", "python_docs"), ("compatibility-docs", "compatibility_docs")]
+    ("script", "function"),
+    [("python-docs", "python_docs"), ("compatibility-docs", "compatibility_docs"), ("metrics-docs", "page")],
 )
 def test_a_generated_page_is_up_to_date(script, function):
     names = runpy.run_path(str(ROOT / "hack" / script))

@@ -683,7 +683,8 @@ spec:
                       lambda:
                         description: 'Training time of a round, as a multiple of the time that the slowest learner needs for
                           one epoch. The time is at most roundDeadlineSeconds. A learner trains for one epoch in its first
-                          round, and after a restart of the controller. Default: 1.'
+                          round, and after a restart of the controller. Each learner trains on as many whole batches as fit
+                          into this time, and at least one. Default: 1.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
                         type: string
@@ -720,7 +721,11 @@ spec:
                         type: integer
                       mixing:
                         description: 'How far a new version moves towards updates that are not stale, above 0 and at most
-                          1. Default: 0.6.'
+                          1. Let x be the newest version, and s(τ) the weight for an update''s staleness. With bufferSize
+                          1, the next version is (1 - α)·x + α·x_k, where x_k is the learner''s model and α = mixing·s(τ)
+                          (arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ n_k·s(τ_k)·Δ_k / Σ n_k, where Δ_k is
+                          the change that learner k has made and n_k its weight by aggregation.weighting (arXiv 2106.06639).
+                          Default: 0.6.'
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
@@ -1028,7 +1033,8 @@ spec:
                         type: string
                     type: object
                   krum:
-                    description: For rule Krum.
+                    description: For rule Krum. Of K updates, it takes the one with the smallest sum of squared distances
+                      to its K - f - 2 nearest neighbours.
                     properties:
                       byzantine:
                         default: 1
@@ -1038,7 +1044,7 @@ spec:
                         type: integer
                     type: object
                   multiKrum:
-                    description: For rule MultiKrum.
+                    description: For rule MultiKrum. It takes the mean of the updates with the best scores of Krum.
                     properties:
                       byzantine:
                         default: 1
@@ -1053,7 +1059,8 @@ spec:
                         description: Number of updates to choose. The maximum, and the default, is all but f.
                     type: object
                   bulyan:
-                    description: For rule Bulyan.
+                    description: For rule Bulyan. Of K updates, Krum selects K - 2f, one at a time. Each parameter is then
+                      the mean of the K - 4f values that are closest to the median.
                     properties:
                       byzantine:
                         default: 1
@@ -1063,7 +1070,7 @@ spec:
                         type: integer
                     type: object
                   geometricMedian:
-                    description: For rule GeometricMedian.
+                    description: For rule GeometricMedian. The step has the smallest weighted sum of distances to the updates.
                     properties:
                       iterations:
                         default: 32
@@ -1080,7 +1087,8 @@ spec:
                         type: string
                     type: object
                   centeredClip:
-                    description: For rule CenteredClip.
+                    description: For rule CenteredClip. In each iteration, the differences between the updates and the centre
+                      are clipped to the norm radius, and their mean is added to the centre. The last centre is the step.
                     properties:
                       radius:
                         maxLength: 24
@@ -1158,7 +1166,11 @@ spec:
                         default: None
                         description: 'None: the mean is the next global model. Momentum: FedAvgM (arXiv 1909.06335); with
                           momentum 0, a plain server learning rate. Adam, Yogi, Adagrad: an adaptive step size for each parameter
-                          (arXiv 2003.00295).'
+                          (arXiv 2003.00295). With the mean update Δ and the learningRate η, Momentum sets m = momentum·m
+                          + Δ, and takes the step η·m, or η·(momentum·m + Δ) with nesterov. The others set m = beta1·m + (1
+                          - beta1)·Δ, and take the step η·m / (√v + tau). Adagrad sets v = v + Δ², Adam v = beta2·v + (1 -
+                          beta2)·Δ², and Yogi v = v - (1 - beta2)·Δ²·sign(v - Δ²). m starts at 0 and v at tau², without bias
+                          correction. Each takes 4 bytes per parameter.'
                       learningRate:
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -2097,7 +2109,12 @@ spec:
                     description: 'Memory for models: sums, incoming uploads, the model that learners download and the next
                       one. What does not fit is written to files on the controller''s volume, so a model may be larger than
                       the budget. The process needs about 300Mi in addition. By default, 60 percent of the pod''s memory limit,
-                      or of the machine''s memory.'
+                      or of the machine''s memory. The budget also covers the state of server optimisers, and small models
+                      that are sent with tasks. Sums take 8 bytes per parameter. For models larger than the budget, the process
+                      needs 512Mi in addition, because the page cache counts towards its limit. The volume then needs room
+                      for 8 bytes per parameter and ten models, and one more model for each slow upload. An upload fails for
+                      lack of disk space only if no other upload will free any. gRPC''s buffers are not part of the budget,
+                      and take up to 3Mi for each site that transfers a large model.'
                 type: object
                 default:
                   protectFromEviction: false
@@ -2379,7 +2396,9 @@ spec:
                     - name
                     type: object
                     description: Secret with the credentials. Without it, the controller uses the credentials that its pod
-                      gets by other means.
+                      gets by other means. S3 and compatible stores, such as MinIO, Ceph and R2, use AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
+                      AWS_REGION and AWS_ENDPOINT_URL. Google Cloud Storage uses GOOGLE_SERVICE_ACCOUNT_KEY, the JSON text.
+                      Azure uses AZURE_STORAGE_ACCOUNT_NAME, and AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN.
                 required:
                 - url
                 type: object
@@ -2392,7 +2411,9 @@ spec:
                     description: An MLflow tracking server. The federation becomes one run.
                     properties:
                       url:
-                        description: Address of the server, such as http://mlflow.mlops:5000.
+                        description: Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless
+                          its --allowed-hosts lists this host name. The controller's NetworkPolicy allows this port; if a
+                          Service maps it to another one, add that to the chart's networkPolicies.controllerEgress.
                         maxLength: 1024
                         pattern: ^https?://[^\s/?#@]+(/[^\s?#@]*)?$
                         type: string

@@ -82,19 +82,22 @@ class AggregationSpec(SpecModel):
     """For rule TrimmedMean."""
 
     krum: KrumSpec | None = None
-    """For rule Krum."""
+    """For rule Krum. Of K updates, it takes the one with the smallest sum of squared distances to its K - f - 2 nearest
+    neighbours."""
 
     multi_krum: MultiKrumSpec | None = None
-    """For rule MultiKrum."""
+    """For rule MultiKrum. It takes the mean of the updates with the best scores of Krum."""
 
     bulyan: BulyanSpec | None = None
-    """For rule Bulyan."""
+    """For rule Bulyan. Of K updates, Krum selects K - 2f, one at a time. Each parameter is then the mean of the K - 4f
+    values that are closest to the median."""
 
     geometric_median: GeometricMedianSpec | None = None
-    """For rule GeometricMedian."""
+    """For rule GeometricMedian. The step has the smallest weighted sum of distances to the updates."""
 
     centered_clip: CenteredClipSpec | None = None
-    """For rule CenteredClip."""
+    """For rule CenteredClip. In each iteration, the differences between the updates and the centre are clipped to the
+    norm radius, and their mean is added to the centre. The last centre is the step."""
 
     custom: CustomAggregationSpec | None = None
     """For rule Custom, which requires it."""

@@ -72,8 +72,8 @@ class SemiSynchronousSpec(SpecModel):
 
     lambda_: Annotated[PositiveDecimalString, Field(alias="lambda")] = "1"
     """Training time of a round, as a multiple of the time that the slowest learner needs for one epoch. The time is at
-    most roundDeadlineSeconds. A learner trains for one epoch in its first round, and after a restart of the
-    controller."""
+    most roundDeadlineSeconds. A learner trains for one epoch in its first round, and after a restart of the controller.
+    Each learner trains on as many whole batches as fit into this time, and at least one."""
 
     recompute_every_rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 1
     """Number of rounds after which the training time and each learner's number of batches are recomputed from the
@@ -126,7 +126,11 @@ class AsynchronousSpec(SpecModel):
     or more: the mean of the changes in these updates is added to it (FedBuff)."""
 
     mixing: PositiveFraction = "0.6"
-    """How far a new version moves towards updates that are not stale, above 0 and at most 1."""
+    """How far a new version moves towards updates that are not stale, above 0 and at most 1. Let x be the newest
+    version, and s(τ) the weight for an update's staleness. With bufferSize 1, the next version is (1 - α)·x + α·x_k,
+    where x_k is the learner's model and α = mixing·s(τ) (arXiv 1903.03934). With a larger buffer, it is x + mixing·Σ
+    n_k·s(τ_k)·Δ_k / Σ n_k, where Δ_k is the change that learner k has made and n_k its weight by aggregation.weighting
+    (arXiv 2106.06639)."""
 
     staleness: StalenessSpec | None = None
     """How the weight of an update decreases with its staleness, the number of model versions created since the version

@@ -2,6 +2,9 @@
 
 `rounds`, `federate` and `context` run in the script, and open no connection. `learner.ScriptLearner` runs in the
 learner's process and starts the script. Both sides only share a folder, see `exchange`.
+
+That folder is in the state directory. It needs room for three copies of the trained tensors, one of the frozen ones,
+and the published model.
 """
 
 from __future__ import annotations

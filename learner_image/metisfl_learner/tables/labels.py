@@ -2,6 +2,8 @@
 
 Stata's `encode` and R's factors store the grades 0, 1 and 2 as the codes 1, 2 and 3. Both readings can fit a
 declaration, so the codes are only read if no label contradicts them.
+
+A column that is read by its labels, and also has codes without one, is refused until `table.labels.COLUMN` is set.
 """
 
 from __future__ import annotations

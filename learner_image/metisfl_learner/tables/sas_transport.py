@@ -2,6 +2,8 @@
 
 The file consists of records of 80 bytes. Each data set has header records and then its rows, without a count or an end
 mark in version 5. Blanks fill the last record.
+
+A file must have one data set. Version 5 does not show a cut between two rows at a multiple of 80 bytes.
 """
 
 from __future__ import annotations

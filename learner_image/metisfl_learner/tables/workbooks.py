@@ -1,4 +1,8 @@
-"""Reads the sheet of an Excel workbook that has the table. Not with pandas, which takes #DIV/0! for a missing value."""
+"""Reads the sheet of an Excel workbook that has the table. Not with pandas, which takes #DIV/0! for a missing value.
+
+The table is on the sheet with the most declared headings. Two sheets that fit equally are refused. A second sheet with
+at least half as many causes the warning `SheetIgnored`.
+"""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ class Group(SpecModel):
 
 
 class Population(SpecModel):
-    """docs/training/simulation.md describes the fields."""
+    """The docstring of `metisfl.simulate` describes the fields."""
 
     seed: Annotated[int, Field(ge=0, le=2_147_483_647)] = 0
     max_connected: Annotated[int, Field(ge=1, le=100_000)] = 10_000

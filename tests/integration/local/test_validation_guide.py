@@ -1,6 +1,7 @@
 """The programs of docs/tables/validation.md, as a reader runs them."""
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -8,25 +9,26 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-GUIDE = Path(__file__).parents[3] / "docs" / "tables" / "validation.md"
-STUDY, LOSS, LOOPS = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+ROOT = Path(__file__).parents[3]
+GUIDE = ROOT / "docs" / "tables" / "validation.md"
+(LOSS,) = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_the_programs_of_the_guide_validate_and_search(tmp_path):
-    def output_of(name, program):
-        (tmp_path / name).write_text(program)
+    def output_of(name):
+        shutil.copy(ROOT / "examples" / "validation" / name, tmp_path)
         ended = subprocess.run([sys.executable, name], cwd=tmp_path, capture_output=True, text=True, check=False)
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
-    summary = output_of("study.py", STUDY)
+    summary = output_of("study.py")
     assert "1 evaluator evaluated the model on 1000 examples" in summary
     assert set(re.findall(r"warning: (\w+)", summary)) <= {"CalibrationMerged"}
     # The mean risk at the new site is 0.2 too low if its ages are scaled by their own mean.
     assert float(re.search(r"calibration +([\d.]+)", summary)[1]) < 0.1
-    searched = output_of("loops.py", LOOPS)
+    searched = output_of("search.py")
     weak, strong = map(float, re.findall(r"': (?:np.float64\()?([\d.]+)", searched))
     assert weak < strong
     assert [float(auc) > 0.7 for auc in re.findall(r"without it: ([\d.]+)", searched)] == [True] * 3

@@ -8,4 +8,8 @@ The others take 64, for an error of 2 · 10⁻¹⁵ and weighted values up to 9.
 
 The noise of the ciphertexts adds up. With 1,000 updates, the rounding that removes it has a margin of seven standard
 deviations, so about one in 10¹² encrypted numbers is decrypted wrongly. With 500 updates, it is one in 10²³.
+
+The parameters are degree 4096 and one modulus of 60 bits, with symmetric encryption by Microsoft SEAL, which accepts up
+to 109 bits for 128-bit security. The controller cannot compare versions, so it does not warn with `ModelUnchanged` if
+training changes nothing.
 """

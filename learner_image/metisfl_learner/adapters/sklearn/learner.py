@@ -78,6 +78,11 @@ class SklearnLearner(Learner):
     Classifiers report accuracy and, if they predict probabilities, the loss. With multiple labels, both are means over
     the labels. Regressors report their squared error.
 
+    Differential privacy supports LogisticRegression, SGDClassifier, Perceptron, SGDRegressor, ElasticNet, Lasso,
+    PoissonRegressor and GammaRegressor, also with sparse inputs or a dictionary as `class_weight`. It refuses other
+    estimators, classifiers without `classes`, `class_weight="balanced"`, and pipeline steps that are fitted to
+    examples, even if that was done beforehand.
+
     Raises ValueError for other estimators, and for data that cannot be trained on.
     """
 

@@ -235,7 +235,14 @@ class TorchLearner(ModuleLearner):
         return Evaluation(examples, {**metrics, **collected.result()}, sums=pooled.sums)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
-        """Call the model with a batch, which is on its device. Override it for batches that `call` does not know."""
+        """Call the model with a batch, which is on its device. Override it for batches that `call` does not know.
+
+        - `(x, y)` calls `model(x)`.
+        - `(a, b, y)` and `((a, b), y)` call `model(a, b)`.
+        - `({"a": a, "b": b}, y)` calls `model(a=a, b=b)`.
+        - `{"a": a, "b": b, "labels": y}` does the same, with `labels=y` if the model accepts that argument. Keys that
+          the model does not accept are left out.
+        """
         return call(self.model, batch)
 
     def measure(self, outputs: Any, targets: Any) -> Mapping[str, Any]:

@@ -1,0 +1,8 @@
+# Add this to a Flux Kustomization, so that it waits for the end of a federation: docs/operations/platforms.md.
+spec:
+  wait: true
+  healthCheckExprs:
+    - apiVersion: metisfl.dev/v1alpha1
+      kind: Federation
+      current: status.conditions.exists(c, c.type == 'Complete' && c.status == 'True')
+      failed: status.conditions.exists(c, c.type == 'Failed' && c.status == 'True')
