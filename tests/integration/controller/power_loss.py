@@ -21,7 +21,8 @@ ACKNOWLEDGED = "acknowledged: "
 
 _CALLS = "openat,mkdir,write,pwrite64,writev,ftruncate,fsync,fdatasync,rename,unlink"
 _PATH = r'"([^"]*)"'
-_BEGUN, _RESUMED = re.compile(r"(\d+) (.*) <unfinished \.\.\.>"), re.compile(r"(\d+) <\.\.\. \w+ resumed>(.*)")
+# strace pads the identifier of a process to five characters.
+_BEGUN, _RESUMED = re.compile(r"(\d+) +(.*) <unfinished \.\.\.>"), re.compile(r"(\d+) +<\.\.\. \w+ resumed>(.*)")
 
 
 @dataclass
@@ -75,7 +76,7 @@ def losses(program: Path, root: Path, log: Path) -> dict[str, list[str]]:
     done = subprocess.run([*command, str(root)], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     disk, found = Disk(root), {}
-    for call in _calls(log.read_text(errors="replace")):
+    for call in whole_calls(log.read_text(errors="replace")):
         if acknowledged := re.match(rf'write\(1<[^>]*>, "{ACKNOWLEDGED}([^"\\]*)', call):
             found[acknowledged[1]] = disk.lost()
         elif not re.search(r"\) += -1 ", call):
@@ -83,7 +84,7 @@ def losses(program: Path, root: Path, log: Path) -> dict[str, list[str]]:
     return found
 
 
-def _calls(trace: str) -> Iterator[str]:
+def whole_calls(trace: str) -> Iterator[str]:
     """Whole calls, in the order in which they ended."""
     begun: dict[str, str] = {}
     for line in trace.splitlines():
