@@ -36,7 +36,7 @@ class Terms:
     differential_privacy: pb.DifferentialPrivacy | None = None
     encryption: pb.Encryption | None = field(default=None, kw_only=True)
     table: str = ""
-    """`spec.table` as JSON."""
+    """`spec.table` with `derived` and `where`, as JSON."""
     analyses: str = field(default="", kw_only=True)
     """`spec.analyses` as JSON."""
     all_trainable: bool = field(default=False, compare=False, kw_only=True)
@@ -100,9 +100,14 @@ class Terms:
     def table_spec(self) -> TableSpec:
         """Raises ValueError if there is no table, or if this release cannot read it."""
         # Imported only here, because learners without a table start faster without pydantic.
-        from metisfl.spec.table import read_table
+        from metisfl.spec.derived import read_table
 
         return read_table(self.table)
+
+    @property
+    def has_expressions(self) -> bool:
+        """Whether `spec.derived` or `spec.where` is set."""
+        return has_expressions(self.table)
 
     @property
     def protects_persons(self) -> bool:
@@ -129,6 +134,10 @@ class Terms:
         """Names of the fields that differ."""
         compared = (each.name for each in fields(self) if each.compare)
         return [name for name in compared if getattr(self, name) != getattr(other, name)]
+
+
+def has_expressions(declaration: str) -> bool:
+    return bool(declaration) and not {"derived", "where"}.isdisjoint(json.loads(declaration))
 
 
 def _is_clip_norm(terms: pb.DifferentialPrivacy) -> bool:

@@ -158,9 +158,11 @@ spec:
                           enum:
                           - Number
                           - Category
+                          - Date
                           type: string
                           description: 'Number: becomes one input of the model. Category: becomes one input for each of its
-                            values. Default: Number.'
+                            values. Date: only expressions read it, such as a difference in days. Files have YYYY-MM-DD, or
+                            the format in the site''s parameter table.dates. Default: Number.'
                         min:
                           maxLength: 24
                           pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -192,6 +194,13 @@ spec:
                           minLength: 1
                           type: string
                           description: Shown after the label, such as mmHg. No value is converted.
+                        auxiliary:
+                          type: boolean
+                          description: Only the expressions of derived and where read it. It is no input, and has no statistics.
+                        optional:
+                          type: boolean
+                          description: A file may lack it, and all of its values are then missing. A derived column can so
+                            join columns that sites record differently.
                       required:
                       - name
                       type: object
@@ -205,7 +214,8 @@ spec:
                     maxLength: 100
                     minLength: 1
                     type: string
-                    description: Name of the column to predict. It is not an input, and is not scaled.
+                    description: Name of the column to predict, which may be a derived one. It is not an input, and is not
+                      scaled.
                   event:
                     maxLength: 100
                     minLength: 1
@@ -260,24 +270,89 @@ spec:
                 - columns
                 type: object
                 x-kubernetes-validations:
-                - rule: 'self.columns.all(c, !has(c.type) || c.type == ''Number'' ? !has(c.values) : has(c.values) && !has(c.min)
-                    && !has(c.max))'
-                  message: a column of type Category needs values and has no min or max; one of type Number has no values
-                - rule: '!has(self.target) || self.columns.exists(c, c.name == self.target)'
-                  message: target must be the name of one of the columns
-                - rule: '!has(self.event) || (has(self.target) && self.event != self.target && self.columns.exists(c, c.name
-                    == self.target && !has(c.values)) && self.columns.exists(c, c.name == self.event && (!has(c.values) ||
-                    size(c.values) == 2)))'
-                  message: 'event requires a target of type Number, and must name another column: a Number, or a Category
-                    with two values'
+                - rule: 'self.columns.all(c, !has(c.type) || c.type == ''Number'' ? !has(c.values) : has(c.values) == (c.type
+                    == ''Category'') && !has(c.min) && !has(c.max))'
+                  message: a column of type Category needs values and has no min or max; one of type Number has no values;
+                    one of type Date has none of these
                 - rule: '!(self.scaling == ''Standard'' && self.statistics == ''Disabled'')'
                   message: scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None
                 - rule: '!(self.scaling == ''Range'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
-                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max))))'
+                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || (has(c.type)
+                    && c.type == ''Date'') || (has(c.auxiliary) && c.auxiliary)))'
                   message: scaling Range requires min and max for every column of type Number, except the target
                 - rule: '!(self.statistics == ''Private'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
-                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max))))'
+                    == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || (has(c.type)
+                    && c.type == ''Date'') || (has(c.auxiliary) && c.auxiliary)))'
                   message: statistics Private requires min and max for every column of type Number, except the target
+              derived:
+                items:
+                  description: A column that each site computes from other values of the same row.
+                  properties:
+                    name:
+                      description: Analyses, table.target, table.event and later expressions use it like the name of one of
+                        table.columns.
+                      maxLength: 100
+                      minLength: 1
+                      type: string
+                    value:
+                      description: An expression in Python's syntax, such as "min(seen - entered, 1826)" or "age >= 65". It
+                        may have + - * / **, comparisons, in, and, or, not, if-else, None, abs, cut, exp, log, max, min, missing
+                        and sqrt, nested up to 50 levels deep. A name that is not an identifier stands in backticks. A condition
+                        gives 0 or 1, and a difference of dates gives days. The result is missing if it depends on a missing
+                        value.
+                      maxLength: 1000
+                      minLength: 1
+                      type: string
+                    values:
+                      items:
+                        maxLength: 100
+                        minLength: 1
+                        type: string
+                      maxItems: 200
+                      minItems: 1
+                      type: array
+                      description: 'Makes the column a category: the names of the groups of cut(), each of which includes
+                        its upper limit; those for false and true of a condition; or the texts that if-else chooses from.'
+                    min:
+                      maxLength: 24
+                      pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                      type: string
+                      description: A table is refused if a row that is used gets a smaller number.
+                    max:
+                      maxLength: 24
+                      pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                      type: string
+                      description: A table is refused if a row that is used gets a larger number.
+                    auxiliary:
+                      type: boolean
+                      description: Only other expressions read it, as with table.columns. A date is always auxiliary.
+                    label:
+                      maxLength: 100
+                      minLength: 1
+                      type: string
+                      description: 'What the tables and figures of analyses call the column. Default: its name.'
+                    unit:
+                      maxLength: 100
+                      minLength: 1
+                      type: string
+                      description: Shown after the label.
+                  required:
+                  - name
+                  - value
+                  type: object
+                maxItems: 100
+                minItems: 1
+                type: array
+                x-kubernetes-list-type: atomic
+                description: Columns that each site computes from those of table, in this order. They follow the table's columns
+                  in analyses, in statistics and among a model's inputs. A site's policy must allow expressions.
+              where:
+                maxLength: 1000
+                minLength: 1
+                type: string
+                description: The criteria for inclusion, joined by `and`, such as "age >= 18 and stage in ('II', 'III')",
+                  in the syntax of derived. Sites use only the rows for which all are true, and results count the rows that
+                  each has excluded.
               analyses:
                 items:
                   description: An analysis of the columns of spec.table. It needs no learner code.
@@ -300,6 +375,11 @@ spec:
                       description: 'Table: baseline characteristics. Glm: logistic, Poisson or linear regression. KaplanMeier:
                         survival curves and log-rank tests. Cox: Cox regression, stratified by site. BoostedTrees: gradient-boosted
                         trees. Custom: your own subclass of metisfl.extensions.Analysis.'
+                    where:
+                      maxLength: 1000
+                      minLength: 1
+                      type: string
+                      description: Further criteria for the rows of this analysis, as in spec.where.
                     by:
                       maxLength: 100
                       minLength: 1
@@ -2534,12 +2614,22 @@ spec:
             - learnerGroups
             type: object
             x-kubernetes-validations:
+            - rule: has(self.derived) || !has(self.table) || !has(self.table.target) || self.table.columns.exists(c, c.name
+                == self.table.target)
+              message: table.target must be the name of one of the columns
+            - rule: has(self.derived) || !has(self.table) || !has(self.table.event) || (has(self.table.target) && self.table.event
+                != self.table.target && self.table.columns.exists(c, c.name == self.table.target && !has(c.values)) && self.table.columns.exists(c,
+                c.name == self.table.event && (!has(c.values) || size(c.values) == 2)))
+              message: 'table.event requires a target of type Number, and must name another column: a Number, or a Category
+                with two values'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.table)) || has(self.table) &&
                 self.table.statistics in [''Disabled'', ''Private'']'
               message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and
                 have no noise; declare min and max, and set it to Private'
             - rule: '!(has(self.table) && has(self.table.analysedRows)) || has(self.analyses)'
               message: table.analysedRows requires analyses
+            - rule: '!(has(self.derived) || has(self.where)) || has(self.table)'
+              message: derived and where require table
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || self.selection.type == ''All'''
               message: 'protocol.synchronous.overlap requires selection.type All: a learner must know that it takes part in
@@ -2997,6 +3087,10 @@ spec:
               message: initialModel is fixed when the federation is created; to change it, create another federation
             - rule: has(self.table) == has(oldSelf.table) && (!has(self.table) || self.table == oldSelf.table)
               message: table is fixed when the federation is created; to change it, create another federation
+            - rule: has(self.derived) == has(oldSelf.derived) && (!has(self.derived) || self.derived == oldSelf.derived)
+              message: derived is fixed when the federation is created; to change it, create another federation
+            - rule: has(self.where) == has(oldSelf.where) && (!has(self.where) || self.where == oldSelf.where)
+              message: where is fixed when the federation is created; to change it, create another federation
             - rule: has(self.analyses) == has(oldSelf.analyses) && (!has(self.analyses) || self.analyses == oldSelf.analyses)
               message: analyses is fixed when the federation is created; to change it, create another federation
             - rule: has(self.aggregation) == has(oldSelf.aggregation) && (!has(self.aggregation) || self.aggregation == oldSelf.aggregation)

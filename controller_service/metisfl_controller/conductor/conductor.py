@@ -199,7 +199,7 @@ class Conductor:
         services = Services(lambda: self.machine.plan, self.connections, self._background, log)
         if federation.spec.analyses is not None:
             self.analyses = Analyses(federation.spec, services)
-        elif (table := federation.spec.table) is not None and federation.spec.evaluates_only:
+        elif (table := federation.spec.derived_table) is not None and federation.spec.evaluates_only:
             self.given_preparation = GivenPreparation(table, committed, self._handle)
         elif table is not None:
             private = PrivateStatistics(federation.spec, self.privacy, committed) if table.is_private else None

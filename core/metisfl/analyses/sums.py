@@ -11,8 +11,8 @@ The wide numbers of every answer begin with three of its own:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping
-from itertools import islice
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import combinations, islice
 from typing import Annotated, Any, Literal, NamedTuple, Self, TypeAlias
 
 import numpy as np
@@ -22,8 +22,11 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.coverage import Coverage
 from metisfl.analyses.interface import AnalysisError, Arrays, Question
+from metisfl.api.flow import Exclusion
+from metisfl.disclosure import flow
 from metisfl.disclosure.sites import PREFIX
 from metisfl.spec.analyses import AnalysisSpec
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.fields import ObjectName
 from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
@@ -76,6 +79,8 @@ class Census(_Model):
 
     Its counts are flags: for each analysis, whether the site has rows for it; for each column that an analysis reads,
     whether the site has values, and with masks the value if the site has only one. A number is 0 or something else.
+    The flags of columns are repeated for the rows of each `where` of an analysis. For each pair of these, a flag says
+    whether the site's rows differ. The last counts are those of excluded rows (`metisfl.disclosure.flow`).
     """
 
     kind: Literal["Census"] = "Census"
@@ -90,21 +95,39 @@ class CensusOf:
     """The census of one study."""
 
     def __init__(self, analyses: list[AnalysisSpec], table: TableSpec) -> None:
-        read = {name for entry in analyses for name in entry.reads(table)}
-        self._names, self._table = [entry.name for entry in analyses], table
-        self._columns = [column for column in table.columns if column.name in read]
-        self.shape = Shape(_HEADER, len(analyses) + sum(1 + _width(column) for column in self._columns))
+        read = {(entry.where, name) for entry in analyses for name in entry.reads(table)}
+        self._names, self._table, recipe = [entry.name for entry in analyses], table, recipe_of(table)
+        self.wheres = list(dict.fromkeys(entry.where for entry in analyses))
+        """The different criteria of the analyses, with None for those that have none."""
+        self._columns = [(where, each) for where in self.wheres for each in table.columns if (where, each.name) in read]
+        self._pairs = list(combinations(self.wheres, 2))
+        self._criteria = {None: recipe.criteria} | {
+            each: recipe.criteria_of(each) for each in filter(None, self.wheres)
+        }
+        self._pairs_at = len(analyses) + sum(1 + _width(column) for _, column in self._columns)
+        self._flow_at = self._pairs_at + len(self._pairs)
+        self.shape = Shape(_HEADER, self._flow_at + sum(map(flow.size, self._criteria.values())))
 
-    def answer(self, columns: Mapping[str, NDArray[np.float64]], has_rows: list[bool], *, masked: bool) -> Summands:
-        """`columns`: as in `Rows`. `has_rows`: for each analysis."""
-        flags, rows = list(has_rows), 0
-        for column in self._columns:
-            rows, values = len(columns[column.name]), columns[column.name]
-            values = values[~np.isnan(values)]
+    def answer(
+        self,
+        columns: Mapping[str, NDArray[np.float64]],
+        has_rows: list[bool],
+        *,
+        masked: bool,
+        selected: Mapping[str, NDArray[np.bool_]] | None = None,
+        excluded: Sequence[int] = (),
+    ) -> Summands:
+        """`columns`: as in `Rows`. `has_rows`: for each analysis. `selected`: the rows of `columns` that meet each of
+        `wheres`. `excluded`: `flow.counts` for `spec.where`, and then for each of `wheres`."""
+        flags, rows = list(has_rows), len(next(iter(columns.values())))
+        within = {where: np.ones(rows, np.bool_) if where is None else (selected or {})[where] for where in self.wheres}
+        for where, column in self._columns:
+            values = columns[column.name][within[where] & ~np.isnan(columns[column.name])]
             is_constant = masked and len(values) > 0 and values.min() == values.max()
             only = -1 if not is_constant else int(values[0] != 0 if column.is_number else values[0])
             flags += [len(values) > 0, *(index == only for index in range(_width(column)))]
-        return _summands(Sizes(rows, rows + 1), (), np.array(flags, np.int64))
+        flags += [masked and not np.array_equal(within[one], within[other]) for one, other in self._pairs]
+        return _summands(Sizes(rows, rows + 1), (), np.array([*flags, *excluded], np.int64))
 
     @staticmethod
     def knows_rules(total: Summands, sites: int) -> bool:
@@ -123,6 +146,7 @@ class CensusOf:
         flags = (total.counts[: len(self._names)] > 0).tolist()
         for sites, only in self._flags(total).values():
             flags += [sites > 0, *((only == sites) & (only > 0))]
+        flags += [*(total.counts[self._pairs_at : self._flow_at] > 0), *total.counts[self._flow_at :]]
         return _summands(Sizes.of(total), (), np.array(flags, np.int64))
 
     def contributors(self, total: Summands, entry: AnalysisSpec, minimum: int, *, judged: bool = False) -> int | None:
@@ -133,8 +157,8 @@ class CensusOf:
         """
         flags, sites = self._flags(total), {"rows for it": self.has_rows(total, entry)}
         for name in entry.reads(self._table):
-            sites[f"values in column '{name}'"], only = flags[name]
-            names_sites = only.sum() == flags[name].has_values and (only > 0).sum() > 1
+            sites[f"values in column '{name}'"], only = flags[entry.where, name]
+            names_sites = only.sum() == flags[entry.where, name].has_values and (only > 0).sum() > 1
             if names_sites and not judged and only[only > 0].min() < minimum:
                 raise SumError(
                     f"column '{name}' has one value at each site, so the totals would reveal the sums of single sites "
@@ -145,7 +169,22 @@ class CensusOf:
                 raise SumError(
                     f"fewer than minContributors ({minimum}) sites have {what}, so masks would not hide them"
                 )
+        for (earlier, later), count in zip(self._pairs, total.counts[self._pairs_at : self._flow_at], strict=True):
+            if later == entry.where and 0 < count < minimum:
+                other = "without where" if earlier is None else f"with where {earlier!r}"
+                raise SumError(
+                    f"its rows differ from those of the analysis {other} at fewer than minContributors ({minimum}) "
+                    "sites, so the difference of their totals would reveal these sites' sums despite their masks"
+                )
         return min(filter(None, sites.values()), default=None)
+
+    def excluded(self, total: Summands, entry: AnalysisSpec) -> list[Exclusion]:
+        """The study's criteria are merged apart from the analysis's, so that all results show the same for them."""
+        found, counts = [], iter(total.counts[self._flow_at :].tolist())
+        for where, criteria in self._criteria.items():
+            own = np.fromiter(counts, np.int64, flow.size(criteria))
+            found += flow.exclusions(criteria, own, self._table.min_count) if where in (None, entry.where) else []
+        return found
 
     def has_rows(self, total: Summands, entry: AnalysisSpec) -> int:
         """How many of the sites behind a total, or behind one answer, have rows for the analysis."""
@@ -153,14 +192,17 @@ class CensusOf:
 
     def coverage(self, total: Summands, entry: AnalysisSpec, contributors: int) -> Coverage:
         flags, sites = self._flags(total), self.has_rows(total, entry)
-        lacking = [name for name in entry.reads(self._table) if flags[name].has_values < contributors]
-        # A site without complete rows reports no value in any column, which tells nothing about the cause.
-        return Coverage(contributors, sites, [] if self._table.has_complete_rows else lacking)
+        lacking = [name for name in entry.reads(self._table) if flags[entry.where, name].has_values < contributors]
+        # A site without complete or selected rows reports no value in any column, which tells nothing about the cause.
+        return Coverage(
+            contributors, sites, [] if self._table.has_complete_rows or entry.where or self._criteria[None] else lacking
+        )
 
-    def _flags(self, total: Summands) -> dict[str, _Flags]:
+    def _flags(self, total: Summands) -> dict[tuple[str | None, str], _Flags]:
         counts = iter(total.counts[len(self._names) :].tolist())
         return {
-            column.name: _Flags(next(counts), np.fromiter(counts, np.int64, _width(column))) for column in self._columns
+            (where, column.name): _Flags(next(counts), np.fromiter(counts, np.int64, _width(column)))
+            for where, column in self._columns
         }
 
 

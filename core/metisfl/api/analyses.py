@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal, TypeAlias
 from pydantic import Field, RootModel
 
 from metisfl.api.documents import _Document
+from metisfl.api.flow import Exclusion
 
 
 class ProblemReason(StrEnum):
@@ -79,6 +80,7 @@ class ColumnLabel(_Document):
 class _Result(_Document):
     rows: int | None = Field(default=None, description="The rows that were used, one for each person")
     sites: _Sites = None
+    excluded: list[Exclusion] = Field(default=[], description="By spec.where, and then by the analysis's own where")
     rows_left_out: int | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: int = 1
     labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have a label or a unit")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pydantic import Field
 
 from metisfl.api.documents import _Document
+from metisfl.api.flow import Exclusion
 
 
 class Bin(_Document):
@@ -57,6 +58,7 @@ class StatisticsDocument(_Document):
         description="The smallest count that is shown. It is above table.minCount if persons have several rows"
     )
     columns: list[ColumnStatistics]
+    excluded: list[Exclusion] = Field(default=[], description="By spec.where, before rows are held out")
     count_error: float | None = Field(
         default=None,
         description="Set for private statistics: the deviation of the noise in each count of a column. Their "

@@ -23,6 +23,7 @@ from metisfl.api.analyses import (
     Term,
     TreesResult,
 )
+from metisfl.api.flow import Exclusion
 from metisfl.display.columns import in_columns
 from metisfl.display.formatting import number, printable
 from metisfl.text import plural
@@ -40,8 +41,15 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     for name, result in results.items():
         heading, *lines = _lines(result)
         heading += "" if result.sites is None else f"; {plural(result.sites, 'site')}"
+        lines += excluded_lines(result.excluded, result.min_count)
         lines += [f"warning: {problem.reason}: {problem.message}" for problem in result.problems]
         yield from map(printable, (f"{name}: {heading}", *(f"  {line}" for line in lines), ""))
+
+
+def excluded_lines(excluded: Sequence[Exclusion], min_count: int) -> Iterator[str]:
+    for each in excluded:
+        rows = f"fewer than {min_count} rows" if each.rows is None else plural(each.rows, "row")
+        yield f"excluded {rows}: {each.reason}"
 
 
 def _lines(result: AnalysisResult) -> Iterator[str]:

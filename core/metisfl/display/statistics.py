@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from metisfl.api.statistics import Bin, CategoryCount, ColumnStatistics, StatisticsDocument
+from metisfl.display.analyses import excluded_lines
 from metisfl.display.columns import in_columns
 from metisfl.display.formatting import printable
 from metisfl.text import plural
@@ -24,6 +25,7 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
         f"{plural(document.rows, 'training row')} of {plural(document.learners, 'learner')}; "
         f"counts below {document.min_count} are merged with others"
     )
+    yield from map(printable, excluded_lines(document.excluded, document.min_count))
     if numbers := [column for column in document.columns if column.mean is not None]:
         heading = ["column", "missing", "mean", "deviation", *(f"{percent} %" for percent in _PERCENTS), "histogram"]
         yield from ("", *_aligned([heading, *(_number_row(column, document) for column in numbers)]))

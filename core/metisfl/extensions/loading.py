@@ -51,9 +51,9 @@ def load_all(spec: FederationSpec) -> dict[str, str]:
         digests[selection.entrypoint] = _digest(load(SELECTION, selection))
     for entry in spec.analyses or ():
         if entry.entrypoint in spec.controller_entrypoints:
-            assert spec.table is not None
+            assert spec.derived_table is not None
             try:
-                digests[entry.entrypoint] = _digest(type(build_analysis(entry, spec.table, masked=False)))
+                digests[entry.entrypoint] = _digest(type(build_analysis(entry, spec.derived_table, masked=False)))
             except (AnalysisError, CodeError) as error:
                 raise ExtensionError(str(error)) from error
     return digests

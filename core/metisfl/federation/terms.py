@@ -18,6 +18,7 @@ from metisfl.wire.capabilities import (
     ANALYSED_ROWS,
     ANALYSES,
     CONTROL_VARIATES,
+    EXPRESSIONS,
     KNOWN,
     OVERLAP,
     PACKED_MASKS,
@@ -91,8 +92,8 @@ def secure_aggregation_of(spec: FederationSpec) -> pb.SecureAggregation | None:
 
 
 def table_of(spec: FederationSpec) -> str:
-    """`spec.table` as JSON; empty if it is not set."""
-    return "" if spec.table is None else spec.table.model_dump_json(by_alias=True, exclude_none=True)
+    """`spec.table` with `derived` and `where`, as JSON; empty if it is not set."""
+    return recipe.declaration() if (recipe := spec.recipe) else ""
 
 
 def trained_on(spec: FederationSpec, evaluators: str) -> dict[str, bool]:
@@ -206,6 +207,9 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
         needs.append(Need(STABLE_SPLIT, "table.person is set", "create the federation without it"))
     if spec.table is not None and spec.table.analysed_rows is not None:
         needs.append(Need(ANALYSED_ROWS, "table.analysedRows is set", "create the federation without it"))
+    if ((recipe := spec.recipe) and not recipe.is_plain) or any(each.where for each in spec.analyses or ()):
+        reason = "the spec has where, derived, or a column that is a date, auxiliary or optional"
+        needs.append(Need(EXPRESSIONS, reason, "leave this learner out"))
     if spec.table is not None and spec.table.event is not None:
         needs.append(Need(VALIDATION, "table.event is set", "create the federation without it"))
     if spec.table is not None and spec.evaluates_only:

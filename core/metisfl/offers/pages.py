@@ -195,7 +195,10 @@ def _data(terms: StudyTerms) -> str:
     if terms.table is None:
         return f"The data set “{terms.dataset}”. The study names no columns, so its program decides what it reads."
     person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
-    return f"These columns of the data set “{terms.dataset}”: {', '.join(c.name for c in terms.table.columns)}.{person}"
+    derived = "".join(f" The column “{each.name}” is computed as {each.value}." for each in terms.derived or ())
+    where = f" Only rows are used where {terms.where}." if terms.where else ""
+    names = ", ".join(column.name for column in terms.table.columns)
+    return f"These columns of the data set “{terms.dataset}”: {names}.{person}{derived}{where}"
 
 
 def _program(offer: Offer) -> str:

@@ -78,7 +78,7 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
         return []
     privacy = terms.differential_privacy
     clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
-    question = {"table": terms.table.model_dump_json(by_alias=True), "parameters": parameters, "clips": clips}
+    question = {"table": terms.declaration, "parameters": parameters, "clips": clips}
     try:
         return [Lack(*each) for each in ask_learner("site_table", question, "the table was not checked")]
     except OfferError as error:
@@ -154,7 +154,16 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
     def essence(of: Offer) -> tuple[object, ...]:
         terms = of.terms
         # An analysis that names no columns reads all of them.
-        return terms.dataset, terms.entrypoint, of.files, terms.analyses, terms.analyses and terms.table, of.statement
+        return (
+            terms.dataset,
+            terms.entrypoint,
+            of.files,
+            terms.analyses,
+            terms.analyses and terms.table,
+            terms.derived,
+            terms.where,
+            of.statement,
+        )
 
     return essence(offer) in map(essence, approved)
 

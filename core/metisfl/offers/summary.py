@@ -56,6 +56,11 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
         yield _row("columns", "not declared: the code decides what it reads")
     else:
         yield _row("columns", ", ".join(repr(column.name) for column in table.columns))
+        for each in terms.derived or ():
+            values = f", with the values {each.values!r}" if each.values else ""
+            yield _row("derived", f"{each.name!r} = {each.value}{values}")
+        if terms.where:
+            yield _row("only rows", f"where {terms.where}")
         if table.target:
             yield _row("predicts", repr(table.target) + (f", the time until {table.event!r}" if table.event else ""))
         if table.person:
@@ -86,6 +91,8 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield from (_row("" if index else "limits", limit) for index, limit in enumerate(_LIMITS))
     else:
         yield _row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
+    if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
+        yield _row("criteria", "how many rows each has excluded, also small numbers; results merge these")
     if terms.has_statistics and terms.table is not None:
         how = "masked" if terms.scheme.facts.masked else "not masked"
         what = "counts, means, spreads and histograms of the columns"

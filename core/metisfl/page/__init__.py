@@ -20,7 +20,7 @@ from metisfl.page.comparison import Comparison
 
 _MODULES = (
     *("format", "elements", "activities", "state", "series", "spans", "charts", "table", "plot"),
-    *("summary", "warnings", "metrics", "statistics", "confusion", "roc", "calibration"),
+    *("summary", "warnings", "metrics", "flow", "statistics", "confusion", "roc", "calibration"),
     *("estimates", "forest", "survival", "analyses"),
     *("sites", "timeline", "learners", "models", "rounds"),
     *("sections", "connection", "main"),

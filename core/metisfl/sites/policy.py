@@ -86,7 +86,7 @@ class TablePolicy(SpecModel):
     """Limits for `spec.table`, with which a federation chooses what is read from the site's file."""
 
     columns: Annotated[list[Text], Field(max_length=10_000)] | None = None
-    """Columns that may be read."""
+    """Columns of the file that may be read, also by expressions."""
 
     person: Text | None = None
     """The column that identifies persons. A federation with a table must have it as its `table.person`."""
@@ -97,7 +97,7 @@ class TablePolicy(SpecModel):
 
 
 class PolicySpec(SpecModel):
-    """A field that is not set restricts nothing, except `analyses`."""
+    """A field that is not set restricts nothing, except `analyses` and `expressions`."""
 
     dataset: ObjectName | None = None
     """Name of the site's data. Learners with the same name share one record of what has been spent."""
@@ -129,9 +129,13 @@ class PolicySpec(SpecModel):
     max_sums: _Count | None = None
     """How many questions of analyses may be answered, over all federations."""
 
+    expressions: bool | None = None
+    """Whether a federation may have `where` and `derived`. Without this field, it may not."""
+
     row_sets: Literal["Warn", "Distinct"] | None = None
     """What happens if the rows of an analysis differ from those of an earlier one by fewer than `table.minCount`
-    persons. Warn, the default: the steward is told. Distinct: the study is refused."""
+    persons, or if a condition in an expression singles out so few. Warn: the steward is told. Distinct: the study is
+    refused. Default: Distinct with `expressions`, and otherwise Warn."""
 
     row_set_exceptions: Annotated[list[_Exception], Field(max_length=1000)] | None = None
     """Studies that Distinct does not refuse, each as its refusal has named it."""
@@ -160,7 +164,7 @@ class PolicySpec(SpecModel):
 
     @property
     def refuses_similar_rows(self) -> bool:
-        return self.row_sets == "Distinct"
+        return self.row_sets == "Distinct" or (self.row_sets is None and bool(self.expressions))
 
     @property
     def protected_person(self) -> str | None:

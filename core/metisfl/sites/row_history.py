@@ -50,11 +50,16 @@ class RecordedSet:
     is_part: bool = False
     """The rows of one column, which are fewer than those of its analysis."""
 
+    condition: str = ""
+    """Set for the rows that a condition within an expression tells apart: its words."""
+
     def __post_init__(self) -> None:
         object.__setattr__(self, "columns", tuple(self.columns))  # JSON gives a list.
 
     def is_compared_with(self, other: RecordedSet) -> bool:
         """The rows of one column can only be subtracted from another sum of that column. Only one variant is used."""
+        if self.condition or other.condition:
+            return not (self.is_part or other.is_part)
         if self.is_part or other.is_part:
             return not set(self.columns).isdisjoint(other.columns)
         return self.definition != other.definition or self.variant == other.variant

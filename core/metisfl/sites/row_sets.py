@@ -19,6 +19,9 @@ Ids: TypeAlias = NDArray[np.uint64]
 RowSet: TypeAlias = NDArray[np.bool_]
 """For each row of a table, whether it is in the set."""
 
+TABLE = "the table"
+"""In the place of an analysis's name: the rows for statistics, training or validation."""
+
 _SAMPLE_ROWS = 1000
 
 
@@ -40,6 +43,9 @@ class UsedRows:
 
     of_columns: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
     """By analysis and column: its rows, if the analysis sums over fewer of them than its set has."""
+
+    conditions: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
+    """By analysis, and by their words: the sets of rows that its expressions treat differently from the others."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -78,6 +84,10 @@ class Snapshot:
         """Without persons, each row counts as one."""
         return self.ids if self.persons is None else self.persons
 
+    def count(self, rows: RowSet, enough: int) -> int:
+        """The persons in a set. The number need not be exact from `enough` on."""
+        return _count(self.owners[rows], enough)
+
 
 class Difference(NamedTuple):
     """`is_certain`: False if the file has changed so much that `persons` is only a lower bound."""
@@ -95,6 +105,8 @@ class Comparison:
 
     def __init__(self, earlier: Snapshot, later: Snapshot) -> None:
         self._earlier, self._later = earlier, later
+        self.counts_rows = earlier.persons is None and later.persons is None
+        """Two sets then differ by at least the difference of their sizes."""
         at = np.minimum(np.searchsorted(earlier.ids, later.ids), len(earlier.ids) - 1)
         self._in_earlier = earlier.ids[at] == later.ids
         self._in_later = np.zeros(len(earlier.ids), np.bool_)

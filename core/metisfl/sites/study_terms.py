@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Self
 
-from pydantic import BeforeValidator, Field, StringConstraints, field_serializer
+from pydantic import BeforeValidator, Field, StringConstraints, field_serializer, model_validator
 
 from metisfl.schemes import Scheme
 from metisfl.spec import Federation, LearnerGroup
+from metisfl.spec.derived import Derived, Expression, Recipe
 from metisfl.spec.fields import Entrypoint, ObjectName, ParameterKey, ParameterValue, SpecModel
 from metisfl.spec.initial_model import InitialModelSource
 from metisfl.spec.kinds import Kind, kind_of
@@ -35,6 +36,8 @@ class StudyTerms(SpecModel):
     parameters: Annotated[dict[ParameterKey, ParameterValue], Field(max_length=128)]
     evaluator: bool
     table: TableSpec | None = None
+    derived: Derived | None = None
+    where: Expression | None = None
     analyses: Analyses | None = None
     training: TrainingSpec
     protocol: ProtocolType
@@ -56,6 +59,12 @@ class StudyTerms(SpecModel):
         hidden = scheme is Scheme.CLEAR and noise_of(self.differential_privacy).facts.at_controller
         return _HIDDEN_LEARNERS if hidden else scheme.value
 
+    @model_validator(mode="after")
+    def _expressions_are_valid(self) -> Self:
+        if recipe := self.recipe:
+            recipe.resolved()
+        return self
+
     @classmethod
     def of(cls, federation: Federation, uid: str, group: LearnerGroup) -> Self:
         """Raises ValidationError without `learner.dataset`."""
@@ -69,6 +78,8 @@ class StudyTerms(SpecModel):
             parameters={**spec.learner.parameters, **group.parameters},
             evaluator=group.evaluates_only,
             table=spec.table,
+            derived=spec.derived,
+            where=spec.where,
             analyses=spec.analyses,
             training=spec.training,
             protocol=spec.protocol.type,
@@ -81,6 +92,15 @@ class StudyTerms(SpecModel):
             min_contributors=spec.secure_aggregation.min_contributors if spec.secure_aggregation else 0,
             differential_privacy=spec.differential_privacy,
         )
+
+    @property
+    def recipe(self) -> Recipe | None:
+        return self.table and Recipe(table=self.table, derived=self.derived, where=self.where)
+
+    @property
+    def declaration(self) -> str:
+        """As in JoinResponse.table."""
+        return recipe.declaration() if (recipe := self.recipe) else ""
 
     @property
     def has_statistics(self) -> bool:

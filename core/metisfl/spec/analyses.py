@@ -13,6 +13,8 @@ from pydantic import Field
 
 from metisfl.spec.conditions import Json
 from metisfl.spec.constraint import Constraint
+from metisfl.spec.derived import Expression, recipe_of
+from metisfl.spec.expressions import ExpressionError
 from metisfl.spec.fields import Entrypoint, ObjectName, Parameters, PositiveDecimalString, PositiveFraction, SpecModel
 from metisfl.spec.table import MAX_COLUMNS, ColumnSpec, TableSpec, Text
 
@@ -64,6 +66,9 @@ class AnalysisSpec(SpecModel):
     """Table: baseline characteristics. Glm: logistic, Poisson or linear regression. KaplanMeier: survival curves and
     log-rank tests. Cox: Cox regression, stratified by site. BoostedTrees: gradient-boosted trees. Custom: your own
     subclass of metisfl.extensions.Analysis."""
+
+    where: Expression | None = None
+    """Further criteria for the rows of this analysis, as in spec.where."""
 
     by: Text | None = None
     """Table, KaplanMeier: the column of type Category whose values are the groups."""
@@ -146,6 +151,10 @@ class AnalysisSpec(SpecModel):
         """Why the analysis cannot run on this table. As CEL rules, these would exceed the API server's cost limit."""
         entry = {"analyses": [self.model_dump(mode="json", by_alias=True, exclude_none=True)]}
         found = [rule.message for rule in CONSTRAINTS if not rule.holds(entry)] or list(_misfits(self, table))
+        try:
+            recipe_of(table).criteria_of(self.where)
+        except ExpressionError as error:
+            found.append(f"where: {error}")
         return [f"analysis '{self.name}': {problem}" for problem in found]
 
 
@@ -162,7 +171,10 @@ def tree_bins(features: int, depth: int) -> int:
 def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
     columns, names = {column.name: column for column in table.columns}, entry.reads(table)
     if unknown := [name for name in names if name not in columns]:
-        yield f"'{unknown[0]}' is not the name of one of table.columns"
+        if unknown[0] in recipe_of(table).columns:
+            yield f"'{unknown[0]}' is a date or auxiliary, so only expressions can read it; use a derived column"
+        else:
+            yield f"'{unknown[0]}' is not the name of one of table.columns"
         return
     if twice := [name for name in names if names.count(name) > 1]:
         yield f"it uses the column '{twice[0]}' twice"

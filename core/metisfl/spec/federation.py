@@ -20,6 +20,7 @@ from metisfl.spec.best import BestSpec, default_best
 from metisfl.spec.constraint import BrokenConstraintsError
 from metisfl.spec.constraints import check
 from metisfl.spec.controller import ControllerSpec
+from metisfl.spec.derived import Derived, DerivedTable, Expression, Recipe
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.groups import LearnerGroup
 from metisfl.spec.initial_model import InitialModelSpec
@@ -31,6 +32,7 @@ from metisfl.spec.privacy import DifferentialPrivacySpec, PrivacySpec, SecureAgg
 from metisfl.spec.protocol import ProtocolSpec
 from metisfl.spec.security import SecuritySpec
 from metisfl.spec.selection import SelectionSpec
+from metisfl.spec.table import CONSTRAINTS as TABLE_CONSTRAINTS
 from metisfl.spec.table import TableSpec
 from metisfl.spec.termination import TerminationSpec
 from metisfl.spec.topology import TopologySpec, TopologyType
@@ -55,6 +57,14 @@ class FederationSpec(SpecModel):
 
     learner: LearnerSpec = LearnerSpec()
     table: TableSpec | None = None
+    derived: Derived | None = None
+    """Columns that each site computes from those of table, in this order. They follow the table's columns in analyses,
+    in statistics and among a model's inputs. A site's policy must allow expressions."""
+
+    where: Expression | None = None
+    """The criteria for inclusion, joined by `and`, such as "age >= 18 and stage in ('II', 'III')", in the syntax of
+    derived. Sites use only the rows for which all are true, and results count the rows that each has excluded."""
+
     analyses: studies.Analyses | None = None
     """Regressions, survival curves, baseline tables and trees over the rows of all learners, instead of training. They
     run in this order, and the federation ends with their results. Learners need no code, only the parameter data with
@@ -108,6 +118,15 @@ class FederationSpec(SpecModel):
             # A default in the schema cannot depend on another field.
             object.__setattr__(self, "learner", self.learner.model_copy(update={"entrypoint": studies.ENTRYPOINT}))
         return self
+
+    @property
+    def recipe(self) -> Recipe | None:
+        return self.table and Recipe(table=self.table, derived=self.derived, where=self.where)
+
+    @property
+    def derived_table(self) -> TableSpec | None:
+        """The table as statistics, analyses and models see it."""
+        return recipe.resolved() if (recipe := self.recipe) else None
 
     @property
     def custom_analyses(self) -> list[str]:
@@ -205,8 +224,17 @@ class Federation(BaseModel):
 
     @model_validator(mode="after")
     def _rules_hold(self) -> Self:
-        check(self.model_dump(mode="json", by_alias=True, exclude_none=True))
-        if self.spec.table and (problems := list(studies.problems(self.spec.analyses or (), self.spec.table))):
+        check(document := self.model_dump(mode="json", by_alias=True, exclude_none=True))
+        spec, table = self.spec, self.spec.derived_table
+        if isinstance(table, DerivedTable):
+            # CEL rules cannot read expressions. The operator reports these problems instead.
+            fields = table.model_dump(mode="json", by_alias=True, exclude_none=True, exclude={"recipe"})
+            others = {name: value for name, value in document["spec"].items() if name != "derived"}
+            check({"spec": {**others, "table": fields}}, TABLE_CONSTRAINTS)
+            problems = [*table.recipe.leaks()] if spec.kind.facts.has_model else []
+            if problems := [*problems, *(table.recipe.against_noise() if spec.noise.facts.at_learners else ())]:
+                raise BrokenConstraintsError(f"spec: {problem}" for problem in problems)
+        if table and (problems := list(studies.problems(spec.analyses or (), table))):
             raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
         return self
 

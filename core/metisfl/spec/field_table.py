@@ -92,6 +92,8 @@ ROWS: tuple[Row, ...] = (
     # A simulation refuses `statistics` unless it is Disabled, which is not the default.
     *_rows("table", "columns target event person scaling statistics minCount", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients add up no sums; use `metisfl run`"),
+    Row("derived", VALUE, INHERITED, SIMULATED),
+    Row("where", VALUE, INHERITED, SIMULATED),
     Row("analyses", VALUE, INHERITED, "clients add up no sums; use `metisfl run`"),
     *_rows("training", "epochs steps batchSize learningRate", NOTHING, OWN, SIMULATED),
     # Inherited because it determines a capability that learners need to join.

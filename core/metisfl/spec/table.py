@@ -6,7 +6,6 @@ import unicodedata
 from collections import Counter
 from decimal import Decimal
 from enum import StrEnum
-from functools import lru_cache
 from typing import Annotated, Self
 
 from pydantic import Field, StringConstraints, model_validator
@@ -37,6 +36,7 @@ def comparable(name: str) -> str:
 class ColumnType(StrEnum):
     NUMBER = "Number"
     CATEGORY = "Category"
+    DATE = "Date"
 
 
 class StatisticsMode(StrEnum):
@@ -64,7 +64,9 @@ class ColumnSpec(SpecModel):
     """Its heading in the files. Case and surrounding spaces do not matter."""
 
     type: ColumnType = ColumnType.NUMBER
-    """Number: becomes one input of the model. Category: becomes one input for each of its values."""
+    """Number: becomes one input of the model. Category: becomes one input for each of its values. Date:
+    only expressions read it, such as a difference in days. Files have YYYY-MM-DD, or the format in the site's parameter
+    table.dates."""
 
     min: SignedDecimalString | None = None
     """Number: a table with a smaller value is refused. Bounds reveal wrong units, and codes such as -999."""
@@ -82,9 +84,26 @@ class ColumnSpec(SpecModel):
     unit: Text | None = None
     """Shown after the label, such as mmHg. No value is converted."""
 
+    auxiliary: bool | None = None
+    """Only the expressions of derived and where read it. It is no input, and has no statistics."""
+
+    optional: bool | None = None
+    """A file may lack it, and all of its values are then missing. A derived column can so join columns that sites
+    record differently."""
+
     @property
     def is_number(self) -> bool:
         return self.type is ColumnType.NUMBER
+
+    @property
+    def is_hidden(self) -> bool:
+        """Whether only expressions read it."""
+        return bool(self.auxiliary) or self.type is ColumnType.DATE
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether releases before 0.4 can read its declaration."""
+        return self.auxiliary is None and self.optional is None and self.type is not ColumnType.DATE
 
     @model_validator(mode="after")
     def _is_consistent(self) -> Self:
@@ -109,7 +128,7 @@ class TableSpec(SpecModel):
     """The columns, in the order of the model's inputs. `metisfl table schema FILE` drafts them."""
 
     target: Text | None = None
-    """Name of the column to predict. It is not an input, and is not scaled."""
+    """Name of the column to predict, which may be a derived one. It is not an input, and is not scaled."""
 
     event: Text | None = None
     """Name of a column that makes the target a survival time: 1 if the event happened at that time, and 0 if the row
@@ -176,12 +195,6 @@ class TableSpec(SpecModel):
         return self
 
 
-@lru_cache(maxsize=4)
-def read_table(text: str) -> TableSpec:
-    """`spec.table` from its JSON. A learner needs it for every sum, so it is parsed once. Raises ValueError."""
-    return TableSpec.model_validate_json(text)
-
-
 def _repeated(names: list[str]) -> list[str]:
     return [name for name, count in Counter(names).items() if count > 1]
 
@@ -189,7 +202,13 @@ def _repeated(names: list[str]) -> list[str]:
 def _fields_fit_type(column: Json) -> bool:
     if column["type"] == ColumnType.NUMBER:
         return "values" not in column
-    return "values" in column and "min" not in column and "max" not in column
+    return (
+        ("values" in column) == (column["type"] == ColumnType.CATEGORY) and "min" not in column and "max" not in column
+    )
+
+
+def _has_target(table: Json) -> bool:
+    return "target" not in table or any(column["name"] == table["target"] for column in table["columns"])
 
 
 def _is_survival(table: Json) -> bool:
@@ -203,37 +222,41 @@ def _is_survival(table: Json) -> bool:
 def _has_bounds(table: Json) -> bool:
     outcomes = (table.get("target"), table.get("event"))
     numbers = (c for c in table["columns"] if c["type"] == ColumnType.NUMBER and c["name"] not in outcomes)
-    return all("min" in column and "max" in column for column in numbers)
+    return all(column.get("auxiliary") or ("min" in column and "max" in column) for column in numbers)
 
 
 _HAS_BOUNDS = twins(
     _has_bounds,
     "self.columns.all(c, has(c.values) || (has(self.target) && c.name == self.target) || "
-    "(has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)))",
+    "(has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || "
+    "(has(c.type) && c.type == 'Date') || (has(c.auxiliary) && c.auxiliary))",
 )
 
 CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec", "table"),
-        message="a column of type Category needs values and has no min or max; one of type Number has no values",
+        message="a column of type Category needs values and has no min or max; one of type Number has no values; "
+        "one of type Date has none of these",
         holds=lambda table: all(map(_fields_fit_type, table["columns"])),
         cel="self.columns.all(c, !has(c.type) || c.type == 'Number' ? !has(c.values) : "
-        "has(c.values) && !has(c.min) && !has(c.max))",
+        "has(c.values) == (c.type == 'Category') && !has(c.min) && !has(c.max))",
     ),
     Constraint(
-        path=("spec", "table"),
-        message="target must be the name of one of the columns",
-        holds=lambda table: "target" not in table or any(c["name"] == table["target"] for c in table["columns"]),
-        cel="!has(self.target) || self.columns.exists(c, c.name == self.target)",
+        path=("spec",),
+        message="table.target must be the name of one of the columns",
+        holds=lambda spec: "derived" in spec or _has_target(spec.get("table", {})),
+        cel="has(self.derived) || !has(self.table) || !has(self.table.target) || "
+        "self.table.columns.exists(c, c.name == self.table.target)",
     ),
     Constraint(
-        path=("spec", "table"),
-        message="event requires a target of type Number, and must name another column: a Number, or a Category with "
-        "two values",
-        holds=lambda table: "event" not in table or _is_survival(table),
-        cel="!has(self.event) || (has(self.target) && self.event != self.target && "
-        "self.columns.exists(c, c.name == self.target && !has(c.values)) && "
-        "self.columns.exists(c, c.name == self.event && (!has(c.values) || size(c.values) == 2)))",
+        path=("spec",),
+        message="table.event requires a target of type Number, and must name another column: a Number, or a Category "
+        "with two values",
+        holds=lambda spec: "derived" in spec or "event" not in spec.get("table", {}) or _is_survival(spec["table"]),
+        cel="has(self.derived) || !has(self.table) || !has(self.table.event) || "
+        "(has(self.table.target) && self.table.event != self.table.target && "
+        "self.table.columns.exists(c, c.name == self.table.target && !has(c.values)) && "
+        "self.table.columns.exists(c, c.name == self.table.event && (!has(c.values) || size(c.values) == 2)))",
     ),
     require(
         ~(equals("scaling", Scaling.STANDARD) & equals("statistics", StatisticsMode.DISABLED)),

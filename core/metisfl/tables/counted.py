@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -23,6 +24,8 @@ class Counted:
     columns: Columns
     rows: NDArray[np.intp]
     persons: NDArray[Any] | None = None
+    excluded: Sequence[int] = ()
+    """See `metisfl.disclosure.flow.counts`."""
     _values: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
     _ranges: dict[str, dict[tuple[float, float], NDArray[Any]]] = field(default_factory=dict, init=False, repr=False)
 

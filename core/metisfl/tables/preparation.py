@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
-from typing import Any, Self, TypeAlias
+from typing import Annotated, Any, Self, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, BeforeValidator, ConfigDict, PlainSerializer
 
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
+from metisfl.spec.derived import recipe_of, table_from
 from metisfl.spec.table import ColumnSpec, Scaling, TableSpec
 from metisfl.wire.input_names import NameList
 
@@ -43,7 +45,13 @@ class Preparation(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    table: TableSpec
+    table: Annotated[
+        TableSpec,
+        BeforeValidator(lambda given: table_from(given) if isinstance(given, dict) else given),
+        PlainSerializer(lambda table: json.loads(recipe_of(table).declaration())),
+    ]
+    """It is stored with its expressions, so that prediction derives the same columns."""
+
     numbers: dict[str, NumberPreparation]
 
     @classmethod

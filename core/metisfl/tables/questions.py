@@ -13,7 +13,9 @@ import numpy as np
 from numpy.typing import NDArray
 from pydantic import BaseModel, Field, FiniteFloat, TypeAdapter
 
-from metisfl.disclosure import persons, sites
+from metisfl.api.flow import Exclusion
+from metisfl.disclosure import flow, persons, sites
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, PrivateSize
@@ -153,6 +155,22 @@ class RowsOfPersons(_Question):
     def answer(self, counted: Counted) -> Summands:
         names = counted.persons if counted.persons is not None and counted.size else np.zeros(0)
         return Summands((counted.size,), persons.histogram(names))
+
+
+class Excluded(_Question):
+    """With `spec.where`: the rows that each criterion has excluded, before any are held out."""
+
+    kind: Literal["Excluded"] = "Excluded"
+
+    def shape(self, table: TableSpec) -> Shape:
+        # The first value is always zero. It shows if a mask is left over.
+        return Shape(1, flow.size(recipe_of(table).criteria))
+
+    def answer(self, counted: Counted) -> Summands:
+        return Summands((0,), np.array(counted.excluded, np.int64))
+
+    def totals(self, table: TableSpec, total: Summands) -> list[Exclusion]:
+        return flow.exclusions(recipe_of(table).criteria, total.counts, table.min_count)
 
 
 class Moments(_Question):
@@ -307,6 +325,7 @@ Question: TypeAlias = Annotated[
     Presence
     | ValuePresence
     | RowsOfPersons
+    | Excluded
     | Moments
     | Histograms
     | Ranges

@@ -129,6 +129,12 @@ ANALYSED_ROWS = Capability(
     since="0.4.0",
     meaning="use one set of rows for all analyses",
 )
+EXPRESSIONS = Capability(
+    pb.CAPABILITY_EXPRESSIONS,
+    name="Expressions",
+    since="0.4.0",
+    meaning="select rows by criteria, or derive columns",
+)
 PRIVATE_TRAINING = Capability(
     pb.CAPABILITY_PRIVATE_TRAINING,
     name="PrivateTraining",
@@ -194,6 +200,7 @@ KNOWN = (
     ROWS_OF_PERSONS,
     ANALYSES,
     ANALYSED_ROWS,
+    EXPRESSIONS,
     PRIVATE_TRAINING,
     OVERLAP,
     PERSONS,

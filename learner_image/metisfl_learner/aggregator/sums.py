@@ -9,8 +9,9 @@ from metisfl.analyses.sums import Census, CensusOf, Sizes, read_asked
 from metisfl.api import FederationState
 from metisfl.api.requests import EndRequest
 from metisfl.disclosure import sites
+from metisfl.spec.derived import read_table
 from metisfl.spec.studies import read_analyses
-from metisfl.spec.table import TableSpec, read_table
+from metisfl.spec.table import TableSpec
 from metisfl.tables.private_statistics import PrivateSize
 from metisfl.tables.questions import Moments, Presence, Question, ValuePresence, read_question
 from metisfl.wire.sums import Shape, Summands

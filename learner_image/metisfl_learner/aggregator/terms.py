@@ -26,9 +26,9 @@ from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.settings import SettingsError
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
+from metisfl.spec.derived import read_table
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
-from metisfl.spec.table import TableSpec, read_table
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
@@ -105,9 +105,19 @@ def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> N
     """The group must have the analyses and the table that the aggregator accepts. Raises ValueError."""
     inherited = read_analyses(json.dumps(settings["analyses"]) if "analyses" in settings else "")
     if inherited != read_analyses(response.analyses) or (
-        inherited and TableSpec.model_validate(settings.get("table")) != read_table(response.table)
+        (inherited or _expressions(settings) or _expressions(json.loads(response.table or "{}")))
+        and read_table(_declaration(settings)) != read_table(response.table)
     ):
         raise ValueError("the analyses or their table differ between the aggregator's terms and its group's")
+
+
+def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: fields[name] for name in ("derived", "where") if name in fields}
+
+
+def _declaration(settings: Mapping[str, Any]) -> str:
+    """The group's own copy of JoinResponse.table."""
+    return json.dumps({**settings["table"], **_expressions(settings)}) if settings.get("table") is not None else ""
 
 
 def _implied_settings(response: pb.JoinResponse) -> dict[str, Any]:
@@ -157,10 +167,9 @@ def _refusal(gate: Gate, entrypoint: str, response: pb.JoinResponse) -> FatalErr
     """The group's learners import `entrypoint` and get their settings before the aggregator itself joins."""
     try:
         settings = dict(json.loads(response.group_settings or "{}"))
-        table = settings.get("table")
         _check_analyses(settings, response)
         gate.accept_entrypoint(entrypoint)
-        gate.accept_for_group(Terms.of(response), "" if table is None else json.dumps(table))
+        gate.accept_for_group(Terms.of(response), _declaration(settings))
     except FatalError as error:
         return error
     except (TypeError, ValueError) as error:

@@ -46,7 +46,8 @@ def _part(policy: PolicySpec, name: str) -> PolicySpec:
     """One field of a policy. A budget for persons depends on their column."""
     person = policy.table.person if policy.table and name == "differential_privacy" else None
     column = {"table": TablePolicy(person=person)} if person else {}
-    return PolicySpec(**{name: getattr(policy, name), **column})
+    expressions = {"expressions": policy.expressions, "row_sets": policy.row_sets}
+    return PolicySpec(**{name: getattr(policy, name), **column, **expressions})
 
 
 def beyond_record(policy: PolicySpec, study: StudyTerms, environment: Mapping[str, str]) -> Iterator[str]:
@@ -78,7 +79,7 @@ def _checks(rules: Rules, study: StudyTerms, *, whole: bool) -> Iterator[Callabl
         transport=Transport(),
         secure_aggregation=masks,
         differential_privacy=differential_privacy_of(study.differential_privacy),
-        table="" if study.table is None else study.table.model_dump_json(by_alias=True, exclude_none=True),
+        table=study.declaration,
         analyses=analyses_json(study.analyses),
     )
     yield partial(rules.check_entrypoint, study.entrypoint)

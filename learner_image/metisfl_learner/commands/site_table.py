@@ -11,7 +11,8 @@ import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from metisfl.spec.table import TableSpec, read_table
+from metisfl.spec.derived import read_table, recipe_of
+from metisfl.spec.table import TableSpec
 from metisfl_learner.tables.clipping import read_clipped
 from metisfl_learner.tables.digests import row_digests
 from metisfl_learner.tables.errors import TableError
@@ -42,7 +43,8 @@ def problems(table: TableSpec, parameters: Mapping[str, str], *, clips: bool) ->
 
 def main() -> None:
     question = json.load(sys.stdin)
-    json.dump(problems(read_table(question["table"]), question["parameters"], clips=question["clips"]), sys.stdout)
+    table = recipe_of(read_table(question["table"])).table
+    json.dump(problems(table, question["parameters"], clips=question["clips"]), sys.stdout)
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ class AnalysesFailedError(Exception):
 def results(federation: Federation, terms: Terms, parameters: Mapping[str, str]) -> Iterator[str]:
     """Lines, each as soon as it is available. Raises ReportedError and AnalysesFailedError."""
     spec, failed = federation.spec, []
-    assert spec.table is not None
+    assert spec.derived_table is not None
     # Behind an aggregator, learners have masks although the federation's controller has none.
     masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
     masks = pb.SecureAggregation() if masked else None
@@ -34,7 +34,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     for entry in spec.analyses or ():
         began, sent, steps = time.monotonic(), 0, 0
         try:
-            course = Course(entry, spec.table, masked=masked)
+            course = Course(entry, spec.derived_table, masked=masked)
             found: Step | AnalysisResult = course.first()
             while isinstance(found, Step):
                 sent, steps = sent + 4 * found.shape.words, steps + 1

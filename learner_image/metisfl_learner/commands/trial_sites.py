@@ -18,7 +18,7 @@ from metisfl.offers.making import Code, Source, check_can_be_offered
 from metisfl.offers.statement import statement_of
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
-from metisfl.spec.table import ColumnSpec, comparable
+from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.text import listed
 from metisfl_learner.commands.conflicts import conflicts
 from metisfl_learner.tables.errors import TableError
@@ -95,7 +95,7 @@ def _compare_limits(terms: StudyTerms, dataset: DatasetDescription, found: Verdi
             found.refusals.append(f"policy {name}: it allows {most}, and the study has up to {terms.rounds} rounds")
         elif is_needed and most is not None:
             found.doubts.append(f"policy {name}: it allows {most} over all studies, which may not last for this one")
-    if terms.analyses and policy.refuses_similar_rows:
+    if (terms.analyses or terms.derived or terms.where) and policy.refuses_similar_rows:
         found.doubts.append("policy rowSets: it refuses an analysis whose rows differ by a few from those of another")
     if terms.scheme is Scheme.SWARM and terms.trains and not policy.merge:
         found.doubts.append("policy merge: it must be left out of topology.swarm.mergeGroups")
@@ -124,8 +124,8 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
     for declared in (*terms.table.columns, *person):
         heading = options.of(declared.name).heading or declared.name
         if (column := columns.get(comparable(heading))) is None:
-            found.refusals.append(f"it has no column {heading!r} that a study may read")
-        elif declared not in person:
+            found.refusals += [f"it has no column {heading!r} that a study may read"] * (not declared.optional)
+        elif declared not in person and declared.type is not ColumnType.DATE:
             refusal, doubt = _compare_column(declared, column)
             (found.refusals if is_certain else found.doubts).extend(filter(None, [refusal]))
             found.doubts.extend(filter(None, [doubt]))

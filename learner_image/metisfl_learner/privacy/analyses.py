@@ -11,12 +11,13 @@ from metisfl.disclosure.sites import consenting
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.row_sets import UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
+from metisfl.spec.derived import Recipe, recipe_of
 from metisfl.spec.studies import read_analyses, unequal_times
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import SiteRecord
-from metisfl_learner.privacy.rules import PolicyError, check_parameter
+from metisfl_learner.privacy.rules import PolicyError, check_expressions, check_parameter
 from metisfl_learner.privacy.similar_rows import SimilarRows
 from metisfl_learner.terms import Terms
 
@@ -38,7 +39,7 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise FatalError(ExitCode.REFUSED, problem)
     for entry in analyses:
         if policy is not None:
-            _check_entry(entry, policy, analyses)
+            _check_entry(entry, policy, analyses, recipe_of(table))
         elif is_external and entry.entrypoint is not None:
             raise FatalError(
                 ExitCode.REFUSED,
@@ -49,10 +50,12 @@ def check_analyses(terms: Terms, policy: PolicySpec | None, *, is_external: bool
         raise PolicyError("table.minCount", f"the federation has {table.min_count}, and must have {least} or more")
 
 
-def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec]) -> None:
+def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[AnalysisSpec], recipe: Recipe) -> None:
     if (kind := entry.entrypoint or entry.type) not in policy.analyses:
         needed = ", ".join(dict.fromkeys(each.entrypoint or each.type for each in analyses))
         raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
+    if entry.where is not None:
+        check_expressions(policy)
     # The site's own parameters do not reach an analysis, so they override nothing here.
     for name, value in sorted((entry.parameters or {}).items()):
         check_parameter(policy, name, value, f"analysis {entry.name}")
@@ -61,8 +64,17 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} has timeStep {entry.step_of_time}, and must have {least} or more"
         )
-    times = {name for each in analyses for name in (each.time, each.exposure)}
-    if least is not None and (ranked := [name for name in entry.medians or () if name in times]):
+    # A derived column could be a time under another name.
+    times = recipe.behind(filter(None, (name for each in analyses for name in (each.time, each.exposure))))
+    if (
+        entry.type is AnalysisType.KAPLAN_MEIER
+        and least is not None
+        and recipe.stretch(entry.time or "") > float(entry.step_of_time) / float(least)
+    ):
+        raise PolicyError(
+            "minTimeStep", f"analysis {entry.name} derives a time in which its steps could be below {least}"
+        )
+    if least is not None and (ranked := [name for name in entry.medians or () if times & recipe.behind([name])]):
         raise PolicyError(
             "minTimeStep",
             f"analysis {entry.name} would count the time '{ranked[0]}' in steps below {least}; remove it from medians",

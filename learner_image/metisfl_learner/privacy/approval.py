@@ -12,6 +12,7 @@ from metisfl.federation.terms import differential_privacy_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.schemes import Scheme
 from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.protocol import ProtocolType
 from metisfl.spec.studies import analyses_json
 from metisfl_learner.privacy.rules import PolicyError
@@ -32,7 +33,9 @@ class Approval:
         # A parameter that is removed can change as much as one that is added.
         for name in sorted({*terms.parameters, *approved.parameters} - {*self.own_parameters}):
             _require(terms.parameters.get(name) == approved.parameters.get(name), f"this value of parameter {name!r}")
-        _require((terms.table_spec if terms.table else None) == approved.table, "this table")
+        recipe = recipe_of(terms.table_spec) if terms.table else None
+        _require((recipe and recipe.table) == approved.table, "this table")
+        _require(recipe == approved.recipe, "these criteria and derived columns")
         _require(terms.analyses == analyses_json(approved.analyses), "these analyses")
         if terms.evaluator:
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -127,6 +128,8 @@ class Gate:
         self._terms = terms
 
     def _accept_analyses(self, terms: Terms) -> None:
+        if terms.has_expressions:
+            _check_recipe(terms)
         if terms.analyses:
             # Imported only here, because other learners start faster without pydantic.
             from metisfl_learner.privacy.analyses import check_analyses
@@ -138,6 +141,18 @@ class Gate:
         """The number of training examples, before it is sent."""
         if self._rules is not None:
             self._rules.check_examples(examples)
+
+    def accept_rows(self, tables: Sequence[UsedRows], log: ContextLogger) -> None:
+        """The rows that expressions have chosen for statistics, training or validation, before any of them is used.
+        Writes to disk. If all answers have noise, a refusal would be the only exact one, so nothing is judged."""
+        if tables and not self.private_metrics:
+            from metisfl.sites.row_sets import TABLE
+            from metisfl_learner.privacy.similar_rows import SimilarRows
+
+            assert self._terms is not None
+            for used in tables:
+                policy = None if self._rules is None else self._rules.spec
+                SimilarRows(self._terms, policy, self._row_record, self.ledger, log).admit(used, TABLE)
 
     def accept_script(self, smallest_batch: int | None) -> None:
         """A script's loop cannot be observed, so its declared batch size is judged; None if it declares none."""
@@ -198,7 +213,16 @@ class Gate:
         if policy is not None and self._questions is None:
             self._questions = Questions(policy, self.record)  # A collection counts once, also after a reconnection.
         gate = StatisticsGate(
-            terms, self._rules, self._approval, self._questions, self._budgets, self.ledger, log, warnings, rows is None
+            terms,
+            self._rules,
+            self._approval,
+            self._questions,
+            self._budgets,
+            self.ledger,
+            log,
+            warnings,
+            rows is None,
+            cache(lambda: self.accept_rows([used_rows()] if used_rows else [], log)),
         )
         if not terms.evaluator:
             gate.begin(rows)
@@ -406,6 +430,18 @@ class Gate:
         if not table:
             return policy.min_count if policy else 1
         # Imported only here, because learners without a table start faster without pydantic.
-        from metisfl.spec.table import read_table
+        from metisfl.spec.derived import read_table
 
         return max(read_table(table).min_count, policy.min_count if policy else 1)
+
+
+def _check_recipe(terms: Terms) -> None:
+    """A site does not rely on the controller's validation."""
+    from metisfl.spec.derived import recipe_of
+
+    try:
+        recipe = recipe_of(terms.table_spec)
+    except ValueError as error:
+        raise FatalError(ExitCode.REFUSED, f"this learner cannot read the federation's expressions: {error}") from error
+    if terms.differential_privacy is not None and (problem := next(recipe.against_noise(), None)):
+        raise FatalError(ExitCode.REFUSED, problem)

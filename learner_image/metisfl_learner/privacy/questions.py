@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -82,6 +83,9 @@ class StatisticsGate:
     is_aggregator: bool
     """Its learners have added the noise in their own gates."""
 
+    accept_rows: Callable[[], None]
+    """Calls `Gate.accept_rows` once."""
+
     def begin(self, rows: int | None) -> None:
         self._require_noise(self.terms.private_statistics)
         if self.approval is not None:
@@ -96,6 +100,7 @@ class StatisticsGate:
             self.rules.check_table(self.terms.table, collects=True)
         if self.questions is not None:
             self.questions.admit(self.terms, question, rows)
+        self.accept_rows()
         self.ledger.question(question, rows)
 
     def release_answer(self, question: str, answer: Summands) -> Summands:

@@ -20,7 +20,7 @@ from metisfl.proto.v1 import model_pb2
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.options import could_filter, could_rename
-from metisfl_learner.terms import Terms
+from metisfl_learner.terms import Terms, has_expressions
 
 if TYPE_CHECKING:
     from metisfl.sites.policy import PolicySpec
@@ -46,6 +46,12 @@ def check_parameter(policy: PolicySpec, name: str, value: str, setter: str = "th
         raise PolicyError("parameters", f"{setter} may not set the parameter {name!r} to {value!r}")
 
 
+def check_expressions(policy: PolicySpec) -> None:
+    """For a federation that has some. Raises PolicyError."""
+    if not policy.expressions:
+        raise PolicyError("expressions", "the federation has where or derived, which the policy must allow")
+
+
 @dataclass(frozen=True)
 class Rules:
     """The methods named `check_…` raise PolicyError."""
@@ -69,7 +75,7 @@ class Rules:
             "analyses",
             "min_time_step",
         )
-        names += ("row_sets", "row_set_exceptions")
+        names += ("expressions", "row_sets", "row_set_exceptions")
         part = {name: getattr(policy, name) for name in names}
         return cls(type(policy)(**part), group=policy)
 
@@ -95,12 +101,15 @@ class Rules:
 
     def check_table(self, declaration: str, *, collects: bool) -> None:
         """`declaration`: `spec.table` as JSON. `collects`: whether the learner would contribute to its statistics."""
+        if has_expressions(declaration):
+            check_expressions(self.spec)
         if (allowed := self.spec.table) is None or not declaration:
             return
         # Imported only here, because learners without a policy start faster without pydantic.
-        from metisfl.spec.table import comparable, read_table
+        from metisfl.spec.derived import read_table, recipe_of
+        from metisfl.spec.table import comparable
 
-        table = read_table(declaration)
+        table = recipe_of(read_table(declaration)).table
         if allowed.person is not None and comparable(table.person or "") != comparable(allowed.person):
             raise PolicyError("table.person", f"the federation must set table.person to {allowed.person!r}")
         if allowed.columns is not None:

@@ -17,7 +17,7 @@ from metisfl.sites.budget_file import RecordError
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
 from metisfl.sites.row_history import Notice, Outcome, RecordedSet, RowHistory
-from metisfl.sites.row_sets import Comparison, Difference, RowSet, Snapshot, UsedRows
+from metisfl.sites.row_sets import TABLE, Comparison, Difference, RowSet, Snapshot, UsedRows
 from metisfl.spec.studies import read_analyses
 from metisfl.text import plural
 from metisfl_learner.exits import ExitCode, FatalError
@@ -33,9 +33,12 @@ class _Similar(NamedTuple):
     own: RecordedSet
     other: RecordedSet
     difference: Difference
+    """If `other` is `own`: its size."""
 
     def __str__(self) -> str:
         persons = plural(self.difference.persons, "person")
+        if self.other is self.own:
+            return f"the rows of {_in_words(self.own)} are those of only {persons}; results can show their values"
         how = f"differ by {persons}" if self.difference.is_certain else f"may differ by only {persons}"
         why = "" if self.difference.is_certain else ", as rows of the file have changed"
         return (
@@ -54,19 +57,21 @@ class _Study:
         content = hmac.new(bytes.fromhex(key), f"{terms.table}{terms.analyses}{self.snapshot.name}".encode(), "sha256")
         sets = {name: [rows[order] for rows in some] for name, some in used.sets.items()}
         parts = {name: {c: rows[order] for c, rows in some.items()} for name, some in used.of_columns.items()}
-        for rows in chain(*sets.values(), *(some.values() for some in parts.values())):
+        conditions = {name: {c: rows[order] for c, rows in some.items()} for name, some in used.conditions.items()}
+        for rows in chain(*sets.values(), *(some.values() for some in (*parts.values(), *conditions.values()))):
             content.update(np.packbits(rows).data)
         self.exception = f"{terms.federation}/{content.hexdigest()[:12]}"
         """Names the study for `rowSetExceptions`. It changes with the analyses and with the site's rows. It does not
         cover the UID, because a coordinator may have to create the federation again after a refusal."""
 
         run = _digest(terms.federation_uid + self.exception)
-        for entry in read_analyses(terms.analyses):
-            definition = _digest(entry.model_dump_json(exclude={"name"}))
-            own = parts.get(entry.name, {})
-            columns = tuple(name for name in used.columns.get(entry.name, ()) if name not in own)
-            whole = RecordedSet(terms.federation, run, entry.name, definition, 0, "", "", columns)
-            self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[entry.name])}
+        entries = {each.name: each.model_dump_json(exclude={"name"}) for each in read_analyses(terms.analyses)}
+        for analysis, entry in (entries or {TABLE: terms.table}).items():
+            own = parts.get(analysis, {})
+            columns = tuple(name for name in used.columns.get(analysis, ()) if name not in own)
+            whole = RecordedSet(terms.federation, run, analysis, _digest(entry), 0, "", "", columns)
+            self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[analysis])}
+            self.rows |= {replace(whole, condition=words): rows for words, rows in conditions.get(analysis, {}).items()}
             self.rows |= {replace(whole, columns=(name,), is_part=True): rows for name, rows in own.items()}
         # A site without rows for an analysis adds zeros.
         self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
@@ -80,9 +85,16 @@ class _Study:
     def similar(self, sets: Sequence[RecordedSet], history: RowHistory, min_count: int) -> list[_Similar]:
         """For each analysis of these sets: the first similar set among them or in the history, if there is one."""
         found: dict[str, _Similar] = {}
+        for own in sets:
+            if own.condition and (persons := self.snapshot.count(self.rows[own], min_count)) < min_count:
+                found.setdefault(own.analysis, _Similar(own, own, Difference(persons)))
+        sizes = {own: np.count_nonzero(self.rows[own]) for own in sets}
         for comparison, other, rows, later in self._others(sets, history) if sets else ():
+            size = np.count_nonzero(rows)
             for own in later:
                 if own.analysis in found or not own.is_compared_with(other):
+                    continue
+                if comparison.counts_rows and abs(sizes[own] - size) >= min_count:
                     continue
                 if difference := comparison.small_difference(rows, self.rows[own], min_count):
                     found[own.analysis] = _Similar(own, other, difference)
@@ -161,7 +173,7 @@ class SimilarRows:
         if similar and self._refuses and study.exception not in self._exceptions:
             self._tell(history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions")
             history.save()
-            raise self._refusal(similar[0].own.analysis, study.exception)
+            raise self._refusal(similar[0], study.exception)
         if analysis is not None and sets:
             why = f". The policy's rowSetExceptions allow {study.exception}" if self._refuses else ""
             self._tell(history, similar, "allowed" if self._refuses else "answered", why)
@@ -188,8 +200,16 @@ class SimilarRows:
         self._ledger.write("similarRows", outcome=notice.outcome, message=notice.message)
         self._log.warning("%s: %s", notice.outcome, notice.message)
 
-    def _refusal(self, analysis: str, exception: str) -> PolicyError:
-        """The controller reads it, so it names neither the difference nor the other study."""
+    def _refusal(self, similar: _Similar, exception: str) -> PolicyError:
+        """The controller reads it, so it names neither the difference, nor the condition, nor the other study."""
+        analysis = similar.own.analysis
+        if analysis == TABLE or similar.own.condition or similar.other.condition:
+            return PolicyError(
+                "rowSets",
+                f"the criteria or conditions of {_subject(analysis)} single out fewer than {self._min_count} persons, "
+                f"alone or with earlier ones; change them, or ask the site's steward to add {exception} to the "
+                "policy's rowSetExceptions",
+            )
         complete = "set table.analysedRows to Complete, so that all analyses use the same rows, or "
         return PolicyError(
             "rowSets",
@@ -213,7 +233,12 @@ class SimilarRows:
 
 def _in_words(recorded: RecordedSet) -> str:
     column = f"column {recorded.columns[0]} in " if recorded.is_part else ""
-    return f"{column}analysis {recorded.analysis} of study {recorded.study}"
+    condition = f"the condition {recorded.condition} in " if recorded.condition else ""
+    return f"{column}{condition}{_subject(recorded.analysis)} of study {recorded.study}"
+
+
+def _subject(analysis: str) -> str:
+    return TABLE if analysis == TABLE else f"analysis {analysis}"
 
 
 def _snapshot_of(recorded: RecordedSet) -> str:

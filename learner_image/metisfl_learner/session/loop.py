@@ -186,6 +186,8 @@ class Session:
         _require(prepared.needs, response)
         self._has_earlier_layout = prepared.context.layouts.differ
         prepared = admit(prepared, self._gate)
+        if used_rows := prepared.context.tables.used_rows:
+            await asyncio.to_thread(self._gate.accept_rows, used_rows, self._log)
         self._watch.patience_seconds = prepared.context.cancel_seconds
         self._warnings = prepared.context.warnings
         return TaskRunner(

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
     from metisfl.api.statistics import StatisticsDocument
+    from metisfl.sites.row_sets import UsedRows
     from metisfl.spec.table import TableSpec
     from metisfl_learner.tables.reading import Rows
     from metisfl_learner.tables.site_rows import SiteRows
@@ -71,6 +72,9 @@ class TableAccess:
     splitting: Splitting = field(default_factory=Splitting)
     input_names: InputNames = NO_NAMES
     is_used: bool = False
+    used_rows: list[UsedRows] = field(default_factory=list)
+    """With expressions: those of each table so far, which the gate judges."""
+
     held_out_persons: NDArray[np.int64] | None = None
     """With `table.person`: a `persons.histogram` of the held-out rows of all tables so far."""
 
@@ -93,10 +97,10 @@ class TableAccess:
             raise ValueError("the federation has analyses and trains nothing; join it without your own entrypoint")
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"context.table() {problem}")
-        from metisfl.spec.table import read_table
+        from metisfl.spec.derived import read_table, recipe_of
         from metisfl.tables.preparation import Preparation
         from metisfl_learner.tables.clipping import read_clipped
-        from metisfl_learner.tables.digests import row_digests
+        from metisfl_learner.tables.digests import row_and_person_digests, row_digests
         from metisfl_learner.tables.reading import read_rows
         from metisfl_learner.tables.site_rows import SiteRows
         from metisfl_learner.tables.split import Split
@@ -106,26 +110,29 @@ class TableAccess:
         if spec.is_private and self.by_person and spec.person is None:
             raise ValueError("with unit Person, table.statistics Private requires table.person")
         key = (self.declaration, self.clips, fspath(source), options) if isinstance(source, str | PathLike) else None
-        identify = partial(row_digests, person=spec.person)
+        recipe = recipe_of(spec)
+        identify = partial(row_digests if recipe.is_plain else row_and_person_digests, person=spec.person)
         read: Callable[..., Rows] = partial(read_clipped, outcomes=spec.outcomes) if self.clips else read_rows
         rows = self.kept.pop(key, None) or read(
-            source, spec.columns, options, log.info, identify=identify, others=[spec.person]
+            source, recipe.table.columns, options, log.info, identify=identify, others=[spec.person]
         )
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
-        own = rows if self.group is None else self.group.part_of(rows)
-        site = SiteRows(spec, Split.of(own, spec, share, self.split_key, by_position=by_position), log, self.by_person)
+        own, excluded = self._own_rows(rows, spec, log)
+        split = Split.of(own, spec, share, self.split_key, by_position=by_position)
+        site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:
             self.group.add(site.split)
         if spec.has_statistics and not (self.statistics or self.preparation or self.alone):
             if not site.rows and not self.evaluator:
                 raise ValueError("the first table that a learner reads must have training rows, for the statistics")
             self.kept.update({key: rows} if key else {})
-            raise StatisticsNeeded(site)
-        report_missing(site.split, spec, log.info, warn)
+            raise StatisticsNeeded(site, partial(self.used_rows.__getitem__, -1) if self.used_rows else None)
+        # An expression could make the warning depend on one row, and it has no noise.
+        report_missing(site.split, spec, log.info, warn, recipe.formulas if self.clips else ())
         if share.divides:
             self._check(site.split, log, warn)
         statistics = None if self.preparation else self._statistics(spec, site, warn)
@@ -138,11 +145,36 @@ class TableAccess:
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
 
+    def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
+        """This learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""
+        from metisfl.disclosure import flow
+        from metisfl.sites.row_sets import TABLE, UsedRows
+        from metisfl.spec.derived import recipe_of
+        from metisfl_learner.tables.derivation import Derivation
+        from metisfl_learner.tables.errors import TableError
+
+        if (recipe := recipe_of(spec)).is_plain:
+            return rows if self.group is None else self.group.part_of(rows), []
+        assert rows.digests is not None
+        contents, rows = rows.digests[0], replace(rows, digests=rows.digests[-1])
+        whole, names = Derivation(rows, recipe, clips=self.clips), [column.name for column in spec.columns]
+        if not (kept := whole.selection.kept).any():
+            raise TableError(f"{rows.name}: no row meets spec.where, so this site cannot take part")
+        if recipe.has_expressions:
+            persons = None if spec.person is None else rows.digests
+            conditions = {TABLE: whole.conditions(names, kept)}
+            self.used_rows.append(UsedRows(contents, persons, {TABLE: [kept]}, {TABLE: names}, conditions=conditions))
+        if recipe.where:
+            log.info("%s: %d of %d rows meet spec.where", rows.name, kept.sum(), len(kept))
+        part = rows if self.group is None else self.group.part_of(rows)
+        own = whole if part is rows else Derivation(part, recipe, clips=self.clips)
+        return own.table(names), flow.counts(own.selection.excluded, None if spec.person is None else part.digests)
+
     def read_for_analyses(self, file: str, options: FileOptions, log: ContextLogger, warn: Warn) -> NoReturn:
         """Raises StatisticsNeeded with all rows of the file, or else ValueError, ImportError or CodeError."""
         if problem := lacking("tables", *TABLES):
             raise ImportError(f"spec.analyses {problem}")
-        from metisfl.spec.table import read_table
+        from metisfl.spec.derived import read_table, recipe_of
         from metisfl_learner.tables.analysed_rows import AnalysedRows, WholeFile, digest_file
         from metisfl_learner.tables.digests import row_and_person_digests
         from metisfl_learner.tables.reading import read_rows
@@ -151,7 +183,7 @@ class TableAccess:
         spec, key = read_table(self.declaration), (self.declaration, file, options)
         identify = partial(row_and_person_digests, person=spec.person)
         rows = self.kept[key] = self.kept.get(key) or read_rows(
-            file, spec.columns, options, log.info, identify=identify, others=[spec.person]
+            file, recipe_of(spec).table.columns, options, log.info, identify=identify, others=[spec.person]
         )
         for reason, message, private in rows.warnings:
             warn(reason, message, private=private)

@@ -14,15 +14,18 @@ from numpy.typing import NDArray
 from metisfl.analyses.building import build_analysis
 from metisfl.analyses.interface import Analysis, AnalysisError, Rows
 from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
+from metisfl.disclosure import flow
 from metisfl.entrypoints import explain
 from metisfl.host.files import write_text
 from metisfl.sites.row_sets import RowSet, UsedRows
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
 from metisfl_learner.tables.splitting import Splitting
@@ -44,20 +47,37 @@ class _Selection:
     """The rows of a split that the analyses of a study get."""
 
     def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
-        self.kept = np.ones(len(split.names), np.bool_)
+        self._derivation = derivation = Derivation(split.rows, recipe := recipe_of(table))
+        evaluation, study = derivation.evaluation, derivation.selection
+        wheres = dict.fromkeys(each.where for each in entries)
+        self._within = {where: evaluation.select(recipe.criteria_of(where), study.kept) for where in wheres}
+        for each in entries:
+            derivation.check(self._within[each.where].trace)
+            derivation.check(evaluation.trace(each.reads(table), self._within[each.where].kept))
+        persons = None if table.person is None else split.names
+        self.excluded = [n for each in (study, *self._within.values()) for n in flow.counts(each.excluded, persons)]
+        self.kept = study.kept.copy()
         if table.has_complete_rows:
             for name in {name for each in entries for name in each.reads(table)}:
-                self.kept &= ~is_missing(split.rows.columns[name])
+                self.kept &= ~is_missing(evaluation.column(name))
         kept = slice(None) if self.kept.all() else self.kept  # A slice copies nothing.
-        self.columns = {name: _read_only_floats(values[kept]) for name, values in split.rows.columns.items()}
+        self.columns = {each.name: _read_only_floats(evaluation.column(each.name)[kept]) for each in table.columns}
+        self.selected = {where: each.kept[kept] for where, each in self._within.items() if where is not None}
         held_out = np.ones(len(self.kept), np.bool_)
         held_out[split.counted] = False
         self.held_out = held_out[kept]
         self._persons = None if table.person is None else split.names[kept]
 
     def rows(self, analysis: Analysis) -> Rows:
-        columns = {name: self.columns[name] for name in analysis.columns}
-        return Rows(columns, self.held_out, self._persons, incomplete=len(self.kept) - len(self.held_out))
+        where = analysis.spec.where
+        own = slice(None) if where is None else self.selected[where]
+        columns = {name: _read_only_floats(self.columns[name][own]) for name in analysis.columns}
+        held_out, persons = self.held_out[own], None if self._persons is None else self._persons[own]
+        return Rows(columns, held_out, persons, incomplete=int(self._within[where].kept.sum()) - len(held_out))
+
+    def conditions(self, analysis: Analysis, used: Sequence[RowSet]) -> dict[str, RowSet]:
+        """`used`: its sets, of which the last is the smallest."""
+        return self._derivation.conditions(analysis.columns, used[-1], self._within[analysis.spec.where].trace)
 
     def used(self, analysis: Analysis) -> list[RowSet]:
         """The sets of the split's rows that the analysis may sum over."""
@@ -66,7 +86,7 @@ class _Selection:
         if type(analysis).used is Analysis.used:
             # Its code does not say which rows it uses, and most code leaves out those with a missing value.
             found.append(rows.complete(*analysis.columns))
-        return self._in_split(found)
+        return self._in_split(analysis, found)
 
     def of_columns(self, analysis: Analysis) -> dict[str, RowSet]:
         """For a Table, which leaves out missing values column by column: the rows of each column that has any."""
@@ -74,11 +94,11 @@ class _Selection:
             return {}
         used = analysis.used(rows := self.rows(analysis))
         present = {name: used & rows.complete(name) for name in analysis.columns}
-        return {name: self._in_split([each])[0] for name, each in present.items() if (each != used).any()}
+        return {name: self._in_split(analysis, [each])[0] for name, each in present.items() if (each != used).any()}
 
-    def _in_split(self, found: Sequence[RowSet]) -> list[RowSet]:
+    def _in_split(self, analysis: Analysis, found: Sequence[RowSet]) -> list[RowSet]:
         sets = np.zeros((len(found), len(self.kept)), np.bool_)
-        sets[:, self.kept] = found
+        sets[:, self.kept & self._within[analysis.spec.where].kept] = found
         return list(sets)
 
 
@@ -126,15 +146,17 @@ class AnalysedRows:
         asked = read_asked(question)
         with _confidential():
             if self._used_rows is None:
+                sets = {name: self._sets_of(name) for name in self._analyses}
                 self._used_rows = UsedRows(
                     *self._digests,
-                    {name: self._sets_of(name) for name in self._analyses},
+                    sets,
                     {name: each.columns for name, each in self._analyses.items()},
                     {
                         name: self._whole.of_columns(each)
                         for name, each in self._analyses.items()
                         if name not in self._unknown_rows
                     },
+                    {name: self._whole.conditions(self._analyses[name], some) for name, some in sets.items() if some},
                 )
             if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
                 raise self._unknown_rows[asked.analysis]
@@ -145,7 +167,9 @@ class AnalysedRows:
 
     def _answer_census(self) -> Summands:
         has_rows = [bool(each.used(self._rows(name)).any()) for name, each in self._analyses.items()]
-        return self._census.answer(self._columns, has_rows, masked=self._masked)
+        return self._census.answer(
+            self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
+        )
 
     def _answer_step(self, step: Step) -> Summands:
         if (analysis := self._analyses.get(step.analysis)) is None:
@@ -175,7 +199,7 @@ class AnalysedRows:
         if (file := self._digest_file) is None:
             return
         digest = hashlib.sha256(self._own.held_out.data)
-        for values in self._columns.values():
+        for values in (*self._columns.values(), *self._own.selected.values()):
             digest.update(np.ascontiguousarray(values).data)
         if not file.exists():
             write_text(file, digest.hexdigest())

@@ -38,7 +38,7 @@ def read_clipped(
     if not (beyond := ", ".join(_counts_beyond(rows, columns))):
         return rows
     values = {
-        column.name: rows.columns[column.name].clip(*(_bounds(column) if column.is_number else (ABSENT, None)))
+        column.name: rows.columns[column.name].clip(*(_bounds(column) if column.values is None else (ABSENT, None)))
         for column in columns
     }
     message = (
@@ -57,5 +57,5 @@ def _bounds(column: ColumnSpec) -> tuple[float, float]:
 def _counts_beyond(rows: Rows, columns: Sequence[ColumnSpec]) -> Iterator[str]:
     for column in columns:
         values, (low, high) = rows.columns[column.name], _bounds(column)
-        if count := np.count_nonzero((values < low) | (values > high) if column.is_number else values == UNKNOWN):
+        if count := np.count_nonzero((values < low) | (values > high) if column.values is None else values == UNKNOWN):
             yield f"{count} in '{column.name}'"

@@ -39,6 +39,6 @@ class StatisticsNeeded(BaseException):
         super().__init__("the federation's statistics are not known yet")
         self.contribution = contribution
         self.used_rows = used_rows
-        """For a site with analyses. It may be called after the first answer, from any thread."""
+        """For a site with analyses, after the first answer, or with expressions. It may be called from any thread."""
         self.warnings = PendingWarnings()
         """Those of the constructor so far. They go with the sums, because the federation may end after these."""

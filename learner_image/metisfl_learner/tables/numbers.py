@@ -47,6 +47,8 @@ class Notation:
     shared: Sequence[str] = ()
     """The site's markers of missing values in all columns."""
 
+    dates: str | None = None
+
     @property
     def missing(self) -> list[str]:
         return [*self.shared, *self.own.missing]

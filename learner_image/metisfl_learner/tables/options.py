@@ -16,7 +16,7 @@ PREFIX = "table."
 ARROW = "->"
 """Between a site's spelling and the declared value. Values such as <=50K rule out an equals sign."""
 
-_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels")
+_COLUMN_OPTIONS = ("missing", "heading", "values", "decimal", "labels", "dates")
 _HARMLESS = ("limit", "summaries", "evaluateOn")
 """Options that cannot drop or change a row or a value because of its content. The first two only decide whether a file
 is refused, and the last chooses between all rows and the held-out ones."""
@@ -43,7 +43,11 @@ class ColumnOptions:
     labels: str | None = None
     """"use" reads the value labels of Stata and SPSS, and "ignore" the codes."""
 
+    dates: str | None = None
+
     def __post_init__(self) -> None:
+        if self.dates is not None:
+            date_pattern(self.dates)
         if self.labels not in (None, "use", "ignore"):
             raise TableError(f"{PREFIX}labels.{self.name} is '{self.labels}'; it must be use or ignore")
         _check_decimal(self.decimal, f"{PREFIX}decimal.{self.name}")
@@ -92,7 +96,12 @@ class FileOptions:
     columns: Mapping[str, Any] = field(default_factory=dict, hash=False)
     """By name, the options of single columns: ColumnOptions, or a mapping with its fields."""
 
+    dates: str | None = None
+    """The format of dates, such as DD.MM.YYYY, M/D/YYYY or DDMMMYYYY. YYYY-MM-DD is always accepted."""
+
     def __post_init__(self) -> None:
+        if self.dates is not None:
+            date_pattern(self.dates)
         _check_decimal(self.decimal, f"{PREFIX}decimal")
         if self.separator is not None and (len(self.separator.encode()) != 1 or self.separator in '"\r\n'):
             raise TableError(f"{PREFIX}separator is '{self.separator}'; it must be one character, such as ';'")
@@ -172,6 +181,19 @@ def could_rename(parameters: Iterable[str], own: Collection[str]) -> list[str]:
 
 def _options(parameters: Iterable[str], own: Collection[str]) -> list[tuple[str, str]]:
     return [(key, key.removeprefix(PREFIX)) for key in parameters if key.startswith(PREFIX) and key not in own]
+
+
+def date_pattern(form: str) -> re.Pattern[str]:
+    """For dates in lower case, with the groups Y, M and D, and perhaps a time. Raises TableError."""
+    parts = re.findall(r"YYYY|M{1,3}|D{1,2}|.", form.strip().upper())
+    fields = [part[0] for part in parts if part[0].isalnum()]
+    if sorted(fields) != ["D", "M", "Y"] or "YYYY" not in parts:
+        raise TableError(f"{PREFIX}dates is '{form}'; it must have DD, MM or MMM, and YYYY, such as DD.MM.YYYY")
+    # Without separators, 2020111 would have two readings.
+    digits = r"\d\d?" if len(parts) > 4 or "MMM" in parts else r"\d\d"
+    widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3}"}
+    groups = (f"(?P<{part[0]}>{widths.get(part, digits)})" if part[0].isalnum() else re.escape(part) for part in parts)
+    return re.compile("".join(groups) + r"([ t:]\d\d?:\d\d[-+:.\d apmz]*)?", re.ASCII)
 
 
 def _check_decimal(decimal: str | None, parameter: str) -> None:

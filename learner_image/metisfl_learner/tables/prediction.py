@@ -11,9 +11,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl import logs
+from metisfl.spec.derived import Recipe, recipe_of
 from metisfl.tables.preparation import Preparation
 from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
 from metisfl_learner.tables.clipping import read_clipped
+from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.reading import Rows, read_rows
@@ -27,7 +29,8 @@ def read_inputs(
     empty. `model`: a safetensors file, or the folder that `metisfl model export` or `metisfl run` has written.
 
     `source` and `options` are those of `LearnerContext.table`. `parameters` describe the file as a learner's do, such
-    as `{"table.missing.chol": "0"}`; the model does not store them. The target column is not needed.
+    as `{"table.missing.chol": "0"}`; the model does not store them. The target column is not needed. Derived
+    columns are computed, and `spec.where` removes no row.
 
     Raises OSError, and ValueError if the model was not trained on a table, or the table does not match its
     declaration.
@@ -38,13 +41,19 @@ def read_inputs(
     preparation = Preparation.model_validate_json(stored)
     table, log = preparation.table, logs.logger(__name__).warning
     chosen = FileOptions(**options).overridden_by({k: v for k, v in (parameters or {}).items() if k != EVALUATE_ON})
+    recipe, inputs = (
+        Recipe(table=recipe_of(table).table, derived=recipe_of(table).derived),
+        [each.name for each in table.inputs],
+    )
+    sources = [each for each in recipe.table.columns if each.name in recipe.behind(inputs)]
     try:
         read: Callable[..., Rows] = read_clipped if table.is_private else read_rows
-        rows = read(source, table.inputs, chosen, log, others=[*table.outcomes, table.person])
+        rows = read(source, sources, chosen, log, others=[*recipe.columns, table.person])
     except TableError as error:
         if f"parameter {PREFIX}" in str(error).replace("'", ""):
             error.add_note("Give parameters as in read_inputs(model, source, parameters={'table.NAME': 'VALUE'}).")
         raise
+    rows = Derivation(rows, recipe, clips=table.is_private).table(inputs)
     return rows.inputs(preparation, np.arange(len(rows.numbers)))
 
 

@@ -13,11 +13,12 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from metisfl.spec.table import ColumnSpec
+from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl_learner.pending_warnings import Warn
-from metisfl_learner.tables.categories import declares_labels, to_indices
+from metisfl_learner.tables.categories import ABSENT, declares_labels, to_indices
 from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
+from metisfl_learner.tables.dates import to_days
 from metisfl_learner.tables.errors import CellError, TableError
 from metisfl_learner.tables.files import open_sheet
 from metisfl_learner.tables.headings import positions_of
@@ -43,6 +44,9 @@ class Rows:
 
     warnings: Sequence[tuple[str, str, str]] = ()
     """The reason, message and private text of each. A learner that is created again must report them again."""
+
+    float32: Collection[str] = ()
+    """The numbers that the file has stored with this precision."""
 
     def inputs(self, preparation: Preparation, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """Raises TableError if a number is missing and cannot be filled."""
@@ -83,20 +87,38 @@ def read_rows(
         warnings.append((reason, message, private))
         logged(note)(reason, message, private=private)
 
+    def present(headings: Sequence[str]) -> list[ColumnSpec]:
+        """A site that names the heading of an optional column says that it has the column."""
+        known = set(map(comparable, headings)) - {comparable(each.heading) for each in named if each.heading}
+        pairs = zip(columns, named, strict=True)
+        return [each for each, own in pairs if not each.optional or own.heading or comparable(each.name) in known]
+
     def check(headings: Sequence[str]) -> None:
-        positions_of(named, headings)
+        positions_of([options.of(column.name) for column in present(headings)], headings)
         check_options(options, [*(column.name for column in columns), *filter(None, others), *headings])
 
     request = Request([each.heading or each.name for each in named], options, check, note, warn)
     with naming(name):
         sheet = examples_of(source, request, [value for column in columns for value in column.values or ()])
-        converted = _declared_columns(sheet, columns, request, lenient)
+        converted = _declared_columns(sheet, found := present(sheet.headings), request, lenient)
         position = partial(_position, sheet.headings, options)
-        rows = Rows(name, converted, sheet.rows, identify(sheet, converted, position) if identify else None, warnings)
+        # A digest does not depend on whether a column is declared as a date.
+        undated = {each.name: converted[each.name] for each in found if each.type is not ColumnType.DATE}
+        digests = identify(sheet, undated, position) if identify else None
+        stored = {each.name: sheet.columns[position(each.name)].numbers for each in found if each.is_number}
+        float32 = [key for key, numbers in stored.items() if numbers is not None and numbers.dtype == np.float32]
+        absent = {each.name: _missing(each, len(sheet.rows)) for each in columns if each.name not in converted}
+        if absent:
+            note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
+        rows = Rows(name, {**converted, **absent}, sheet.rows, digests, warnings, float32)
     # The cells take more memory than the file, and Arrow would keep it.
     del sheet
     pa.default_memory_pool().release_unused()
     return rows
+
+
+def _missing(column: ColumnSpec, size: int) -> NDArray[Any]:
+    return np.full(size, np.nan) if column.values is None else np.full(size, ABSENT, np.int32)
 
 
 def name_of(source: Any) -> str:
@@ -146,7 +168,14 @@ def notations_of(
     voting = [cells for cells, own in zip(numbers, named, strict=True) if cells is not None and not own.decimal]
     decimal = options.decimal or decimal_mark(voting) or sheet.usual_decimal
     return [
-        Notation(own, own.decimal or decimal, bool(own.decimal or options.decimal), options.missing) for own in named
+        Notation(
+            own,
+            own.decimal or decimal,
+            bool(own.decimal or options.decimal),
+            options.missing,
+            own.dates or options.dates,
+        )
+        for own in named
     ]
 
 
@@ -193,6 +222,8 @@ def _declared_columns(
 
 def _converted(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) -> NDArray[Any]:
     own = notation.own
+    if column.type is ColumnType.DATE:
+        return to_days(cells, notation)
     if not _is_read_by_labels(cells, column, notation):
         return _parsed(cells, column, notation, strict)
     # A declared value of a category wins over the markers for all columns.

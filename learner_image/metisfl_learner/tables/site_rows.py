@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -34,6 +35,9 @@ class SiteRows:
     by_person: bool = False
     """Whether persons are the unit of private statistics."""
 
+    excluded: Sequence[int] = ()
+    """See `metisfl.disclosure.flow.counts`."""
+
     @property
     def rows(self) -> int:
         return self._units.shares()[0] if self.table.is_private else len(self.split.counted)
@@ -55,7 +59,7 @@ class SiteRows:
     @cached_property
     def _counted(self) -> Counted:
         persons = None if self.table.person is None else self.split.names
-        return Counted(self.table, self.split.rows.columns, self.split.counted, persons)
+        return Counted(self.table, self.split.rows.columns, self.split.counted, persons, self.excluded)
 
     def federation_ended(self, reason: str, statistics: str) -> None:
         if statistics:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -28,8 +28,10 @@ class Examples(NamedTuple):
     the same array as `x`. With `table.event`, float32 of shape (examples, 2): the time, and 1 for an event or 0."""
 
 
-def report_missing(split: Split, table: TableSpec, log: Callable[[str], None], warn: Warn) -> None:
-    """Counts stay in the site's log."""
+def report_missing(
+    split: Split, table: TableSpec, log: Callable[[str], None], warn: Warn, unreported: Collection[str] = ()
+) -> None:
+    """Counts stay in the site's log. `unreported`: columns that no warning names."""
     file, rows = split.rows.name, len(split.rows.numbers)
     if dropped := rows - len(split.train) - len(split.test):
         message = "rows without a value in column '{}' are not used".format("' or '".join(table.outcomes))
@@ -37,7 +39,9 @@ def report_missing(split: Split, table: TableSpec, log: Callable[[str], None], w
     counts = {each.name: int(is_missing(split.rows.columns[each.name]).sum()) for each in table.inputs}
     if missing := ", ".join(f"{count} in '{name}'" for name, count in counts.items() if count):
         log(f"{file}: missing values in {rows} rows: {missing}")
-    if sparse := ", ".join(f"'{name}'" for name, count in counts.items() if 2 * count > rows):
+    if sparse := ", ".join(
+        f"'{name}'" for name, count in counts.items() if 2 * count > rows and name not in unreported
+    ):
         warn("ValuesMissing", f"more than half of the values are missing in these columns: {sparse}")
 
 

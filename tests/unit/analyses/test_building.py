@@ -7,7 +7,8 @@ from metisfl.analyses.building import build_analysis, document_of
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.extensions import Analysis, AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
-from metisfl.spec.table import TableSpec, read_table
+from metisfl.spec.derived import read_table
+from metisfl.spec.table import TableSpec
 from tests.unit.analyses.in_memory import patients, run
 
 TABLE = TableSpec(

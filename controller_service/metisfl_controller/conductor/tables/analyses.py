@@ -40,12 +40,13 @@ class Analyses(SumsHost[Asked]):
 
     def __init__(self, spec: FederationSpec, services: Services) -> None:
         assert spec.analyses is not None
-        assert spec.table is not None
+        table = spec.derived_table
+        assert table is not None
         super().__init__(services)
         self.document = AnalysesDocument({})
         """The results so far. It is replaced when there is another one."""
-        self._entries, self._table = {entry.name: entry for entry in spec.analyses}, spec.table
-        self._census = CensusOf(spec.analyses, spec.table)
+        self._entries, self._table = {entry.name: entry for entry in spec.analyses}, table
+        self._census = CensusOf(spec.analyses, table)
         self._masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
         self._declaration = table_of(spec) + analyses_json(spec.analyses)
         self._sharing = sharing_a_table(spec)
@@ -136,6 +137,7 @@ class Analyses(SumsHost[Asked]):
         contributors = self.rounds.sums[_CENSUS].contributors
         known = by_number(contributors & self._own_census.keys())
         left_out = [name for name in known if not self._census.has_rows(self._own_census[name], entry)]
+        result = result.model_copy(update={"excluded": self._census.excluded(census, entry)})
         return self._census.coverage(census, entry, len(contributors)).added_to(result, left_out)
 
     async def _take_census(self) -> Summands:

@@ -12,11 +12,12 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.disclosure.persons import least_rows
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import StatisticsMode, TableSpec
 from metisfl.tables.preparation import Preparation
 from metisfl.tables.private_statistics import PrivateQuestion
 from metisfl.tables.quantiles import QuantileSearch
-from metisfl.tables.questions import Histograms, Moments, Presence, Question, RowsOfPersons, ValuePresence
+from metisfl.tables.questions import Excluded, Histograms, Moments, Presence, Question, RowsOfPersons, ValuePresence
 from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
@@ -57,7 +58,8 @@ class Statistics(SumsHost[Question]):
         self._json = ""
         # Exact statistics of an earlier federation must not pass for private ones.
         self._declaration = table.model_dump_json(
-            include={"columns", "target", "person", "statistics" if private else "min_count"}, exclude_none=True
+            include={"columns", "recipe", "target", "person", "statistics" if private else "min_count"},
+            exclude_none=True,
         )
         self._stored = self._committed.store.statistics
 
@@ -117,10 +119,12 @@ class Statistics(SumsHost[Question]):
                 search.add(ranges, await self._total(ranges))
             narrower = search.narrower(histograms)
             narrow = cells_of(narrower, await self._total(narrower)) if narrower.grids else {}
+            excluded = Excluded().totals(self.table, await self._total(Excluded())) if recipe_of(table).where else []
         except SumError as error:
             self._fail(error)
         else:
-            await self.commit(statistics_of(table, totals, histograms, cells, search.shared, few, narrow))
+            document = statistics_of(table, totals, histograms, cells, search.shared, few, narrow)
+            await self.commit(document.model_copy(update={"excluded": excluded}))
 
     async def _least_rows(self, rows: int) -> int:
         """The number of rows that are certain to be those of `minCount` persons. `rows`: all. Raises SumError."""

@@ -38,7 +38,12 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
     return {
         f"{name}_{part}" if part else name: rows
         for name, result in results.items()
-        for part, rows in (*_parts(result), ("summary", _summary(result)), ("problems", _problems(result)))
+        for part, rows in (
+            *_parts(result),
+            ("summary", _summary(result)),
+            ("excluded", _excluded(result)),
+            ("problems", _problems(result)),
+        )
         if rows
     }
 
@@ -97,6 +102,10 @@ def _summary(result: AnalysisResult) -> Rows:
         return []
     parts = {"log_rank", "stratified_log_rank", "model"}
     return [{name: value for name, value in _fields(result, *parts).items() if not isinstance(value, list | dict)}]
+
+
+def _excluded(result: AnalysisResult) -> Rows:
+    return [{"reason": each.reason, "rows": each.rows} for each in result.excluded]
 
 
 def _problems(result: AnalysisResult) -> Rows:

@@ -2,6 +2,7 @@
 
 import { element, find, show } from "./elements.js";
 import { columnTitle, countsText, estimateText, intervalText, knownText, pText } from "./estimates.js";
+import { excludedTexts } from "./flow.js";
 import { drawForest, effectsOf } from "./forest.js";
 import { decimals, number, plural, sentence } from "./format.js";
 import { plotFigure } from "./plot.js";
@@ -21,6 +22,7 @@ export class AnalysesSection {
       const [description, ...content] = (VIEWS[result.type] ?? customView)(result, name);
       const problems = (result.problems ?? []).map(({ reason, message }) => element("li", {}, element("strong", {}, reason), ` ${message}`));
       return element("article", {}, element("h3", {}, name), element("p", { class: "soft" }, description),
+        ...excludedTexts(result).map((text) => element("p", { class: "soft" }, text)),
         problems.length ? element("ul", { class: "problems" }, ...problems) : undefined, ...content);
     }));
   }

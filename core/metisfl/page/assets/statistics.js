@@ -1,6 +1,7 @@
 // The statistics of spec.table: a card for each column.
 
 import { element, find, setText, show, svgElement } from "./elements.js";
+import { excludedTexts } from "./flow.js";
 import { number, plural } from "./format.js";
 
 const HISTOGRAM_HEIGHT = 90;
@@ -14,7 +15,7 @@ export class StatisticsSection {
     const { rows, learners, minCount, columns, countError, unit } = statistics;
     const counts = countError ? `With noise: each count below is ± ${Math.round(countError)}.` : `Counts below ${minCount} are merged with others.`;
     setText(find("#statistics > p"),
-      `${plural(rows, unit === "Person" ? "person" : "training row")} of ${plural(learners, "learner")}. ${counts}`);
+      `${plural(rows, unit === "Person" ? "person" : "training row")} of ${plural(learners, "learner")}. ${[counts, ...excludedTexts(statistics)].join(" ")}`);
     find("#statistics .cards").replaceChildren(...columns.map((column) => columnCard(column, statistics)));
   }
 }

@@ -61,6 +61,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
+    CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
+    """The learner applies `derived` and `where`, which JoinResponse.table then has as further fields."""
     CAPABILITY_SWARM: _Capability.ValueType  # 40
     """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
     CAPABILITY_CKKS: _Capability.ValueType  # 41
@@ -112,6 +114,8 @@ CAPABILITY_ANALYSES: Capability.ValueType  # 56
 """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
+CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68
+"""The learner applies `derived` and `where`, which JoinResponse.table then has as further fields."""
 CAPABILITY_SWARM: Capability.ValueType  # 40
 """JoinResponse.encryption with scheme Swarm, and TASK_KIND_MERGE."""
 CAPABILITY_CKKS: Capability.ValueType  # 41

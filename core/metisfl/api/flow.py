@@ -1,0 +1,23 @@
+"""The rows that criteria have excluded, in the documents of statistics and analyses."""
+
+from __future__ import annotations
+
+from pydantic import Field
+
+from metisfl.api.documents import _Document
+
+
+class Exclusion(_Document):
+    """A box of a flow chart. A row counts for the first criterion that it fails. Small counts are merged."""
+
+    criteria: list[str] = Field(description="The parts of `where` of which these rows fail one")
+    undecided: bool = Field(
+        default=False, description="Includes the rows that fail no criterion, but lack a value to decide one"
+    )
+    rows: int | None = Field(default=None, description="Null if fewer than minCount")
+
+    @property
+    def reason(self) -> str:
+        return ", or ".join(
+            [*(f"not ({each})" for each in self.criteria), *["a missing value in a criterion"] * self.undecided]
+        )

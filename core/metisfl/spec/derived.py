@@ -1,0 +1,249 @@
+"""`spec.derived` and `spec.where`, and the table that they make of the columns in the sites' files.
+
+Statistics, analyses and models see only that table, a `DerivedTable`. Its `recipe` is for the code that reads files,
+and for a site's policy.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property, lru_cache
+from typing import Annotated, Any, TypeVar
+
+from pydantic import Field, StringConstraints, ValidationError
+
+from metisfl.spec.conditions import has
+from metisfl.spec.constraint import BrokenConstraintsError, Constraint, require
+from metisfl.spec.expressions import MAX_LENGTH, ExpressionError, Kind, Node, Type, parse_criteria, parse_value
+from metisfl.spec.fields import SignedDecimalString, SpecModel
+from metisfl.spec.table import MAX_VALUES, ColumnSpec, ColumnType, TableSpec, Text, comparable
+
+MAX_DERIVED = 100
+MAX_OPERATIONS = 2000
+"""Of all derived columns together. A site keeps the rows of each condition in memory."""
+
+Expression = Annotated[str, StringConstraints(min_length=1, max_length=MAX_LENGTH)]
+_Model = TypeVar("_Model", bound=SpecModel)
+
+
+class DerivedSpec(SpecModel):
+    """A column that each site computes from other values of the same row."""
+
+    name: Text
+    """Analyses, table.target, table.event and later expressions use it like the name of one of table.columns."""
+
+    value: Expression
+    """An expression in Python's syntax, such as "min(seen - entered, 1826)" or "age >= 65". It may have + - * / **,
+    comparisons, in, and, or, not, if-else, None, abs, cut, exp, log, max, min, missing and sqrt, nested up to 50 levels
+    deep. A name that is not an identifier stands in backticks. A condition gives 0 or 1, and a difference of dates
+    gives days. The result is missing if it depends on a missing value."""
+
+    values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES)] | None = None
+    """Makes the column a category: the names of the groups of cut(), each of which includes its upper limit; those for
+    false and true of a condition; or the texts that if-else chooses from."""
+
+    min: SignedDecimalString | None = None
+    """A table is refused if a row that is used gets a smaller number."""
+
+    max: SignedDecimalString | None = None
+    """A table is refused if a row that is used gets a larger number."""
+
+    auxiliary: bool | None = None
+    """Only other expressions read it, as with table.columns. A date is always auxiliary."""
+
+    label: Text | None = None
+    """What the tables and figures of analyses call the column. Default: its name."""
+
+    unit: Text | None = None
+    """Shown after the label."""
+
+
+Derived = Annotated[
+    list[DerivedSpec],
+    # The order matters, and the API server would ignore it when it compares lists of type map.
+    Field(min_length=1, max_length=MAX_DERIVED, json_schema_extra={"x-kubernetes-list-type": "atomic"}),
+]
+
+
+class Recipe(SpecModel):
+    """The three fields of a spec that say what a site makes of its file. Properties raise BrokenConstraintsError."""
+
+    table: TableSpec
+    derived: Derived | None = None
+    where: Expression | None = None
+
+    @property
+    def has_expressions(self) -> bool:
+        return bool(self.derived or self.where)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the table is that of the files, as in releases before 0.4."""
+        return not self.has_expressions and all(column.is_plain for column in self.table.columns)
+
+    @cached_property
+    def formulas(self) -> dict[str, Node]:
+        """Of the derived columns, in their order."""
+        types, found = _types(self.table.columns), dict[str, Node]()
+        taken = {comparable(name) for name in (*types, self.table.person or "")}
+        for index, each in enumerate(self.derived or ()):
+            if comparable(each.name) in taken:
+                raise _broken(f"derived[{index}].name", f"there already is a column '{each.name}'; choose another name")
+            try:
+                found[each.name] = parse_value(each.value, types, each.values)
+            except ExpressionError as error:
+                raise _broken(f"derived[{index}].value", error) from None
+            types[each.name] = found[each.name].type
+            taken.add(comparable(each.name))
+        if (size := sum(each.size + len(each.constants) for each in found.values())) > MAX_OPERATIONS:
+            raise _broken("derived", f"the expressions have {size} operations, and {MAX_OPERATIONS} are allowed")
+        return found
+
+    @cached_property
+    def columns(self) -> dict[str, ColumnSpec]:
+        """Those of the files and the derived ones, also if they are auxiliary."""
+        columns = {column.name: column for column in self.table.columns}
+        for index, each in enumerate(self.derived or ()):
+            kind, fields = self.formulas[each.name].type.kind, each.model_dump(exclude={"value"}, exclude_none=True)
+            if kind in (Kind.CATEGORY, Kind.DATE) and (each.min or each.max):
+                raise _broken(f"derived[{index}]", f"'{each.name}' is {kind}, and has no min or max")
+            bounds = {"min": "0", "max": "1"} if kind is Kind.CONDITION else {}
+            declared = {Kind.CATEGORY: ColumnType.CATEGORY, Kind.DATE: ColumnType.DATE}.get(kind, ColumnType.NUMBER)
+            columns[each.name] = _validated(ColumnSpec, f"derived[{index}]", {**bounds, **fields, "type": declared})
+        return columns
+
+    @cached_property
+    def criteria(self) -> list[Node]:
+        """Of `spec.where`."""
+        try:
+            return self.criteria_of(self.where)
+        except ExpressionError as error:
+            raise _broken("where", error) from None
+
+    def criteria_of(self, where: str | None) -> list[Node]:
+        """Of an analysis. Raises ExpressionError."""
+        types = _types(self.table.columns) | {name: each.type for name, each in self.formulas.items()}
+        return [] if where is None else parse_criteria(where, types)
+
+    def behind(self, names: Iterable[str]) -> set[str]:
+        """These columns, and all from which they are derived."""
+        found = set(names)
+        for name, formula in reversed(self.formulas.items()):
+            found.update(formula.columns if name in found else ())
+        return found
+
+    def stretch(self, name: str) -> float:
+        """The most by which a column changes if one column of the file changes by 1, apart from jumps at conditions."""
+        known: dict[str, dict[str, float]] = {}
+        for each, formula in self.formulas.items():
+            known[each] = _slopes(formula, known)
+        return max(known.get(name, {name: 1.0}).values(), default=0.0)
+
+    def resolved(self) -> TableSpec:
+        """The table that statistics, analyses and models see."""
+        if self.is_plain:
+            return self.table
+        columns = [each.model_copy(update={"optional": None}) for each in self.columns.values() if not each.is_hidden]
+        if not columns:
+            raise _broken("table", "all columns are dates or auxiliary; derive a number or a category from them")
+        self.criteria  # noqa: B018 - raises if they are not valid
+        return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
+
+    def declaration(self) -> str:
+        """As in JoinResponse.table: `spec.table` with `derived` and `where` as further fields. A learner that does not
+        know these cannot read it, so none ignores a criterion."""
+        if not self.has_expressions:
+            return self.table.model_dump_json(by_alias=True, exclude_none=True)
+        fields = self.model_dump(mode="json", by_alias=True, exclude_none=True)
+        return json.dumps(fields.pop("table") | fields, separators=(",", ":"), ensure_ascii=False)
+
+    def leaks(self) -> Iterator[str]:
+        """Inputs from which a model could compute what it should predict."""
+        inputs = {each.name for each in self.resolved().inputs}
+        for outcome in self.table.outcomes:
+            if names := [name for name in self.formulas if name in inputs and outcome in self.behind([name])]:
+                yield f"the input '{names[0]}' is derived from '{outcome}', which the model predicts; make it auxiliary"
+            elif outcome in self.formulas and self._follows_from(inputs, outcome):
+                yield (
+                    f"'{outcome}' follows from the model's inputs; set auxiliary: true for the columns that are not "
+                    "known when the model predicts"
+                )
+
+    def _follows_from(self, inputs: set[str], outcome: str) -> bool:
+        known = set(inputs)
+        for name, formula in self.formulas.items():
+            known.update([name] if known.issuperset(formula.columns) else ())
+        return outcome in known
+
+    def against_noise(self) -> Iterator[str]:
+        """Why learners cannot promise differential privacy. Their numbers of examples are exact, and cost no budget."""
+        reason = "the exact number of examples would count the rows that meet a condition"
+        if self.where is not None:
+            yield f"where cannot be combined with differential privacy at learners: {reason}; sites must select rows"
+        for name in self.table.outcomes:
+            if name in self.formulas:
+                yield f"'{name}' cannot be a derived target or event with differential privacy at learners: {reason}"
+
+
+class DerivedTable(TableSpec):
+    """Its `columns` include the derived ones, and lack dates and auxiliary ones."""
+
+    recipe: Recipe
+
+
+def recipe_of(table: TableSpec) -> Recipe:
+    return table.recipe if isinstance(table, DerivedTable) else Recipe(table=table)
+
+
+def table_from(fields: Mapping[str, Any]) -> TableSpec:
+    """From the fields of `Recipe.declaration`. Raises ValueError."""
+    table = dict(fields)
+    expressions = {name: table.pop(name, None) for name in ("derived", "where")}
+    return Recipe.model_validate({"table": table, **expressions}).resolved()
+
+
+@lru_cache(maxsize=4)
+def read_table(text: str) -> TableSpec:
+    """From `Recipe.declaration`. A learner needs it for every sum, so it is parsed once. Raises ValueError."""
+    if not isinstance(fields := json.loads(text), dict):
+        raise ValueError("the declaration of the table is not an object")
+    return table_from(fields)
+
+
+def _slopes(node: Node, derived: Mapping[str, dict[str, float]]) -> dict[str, float]:
+    """Upper bounds, by the file's columns."""
+    if node.operation == "column":
+        return derived.get(node.text, {node.text: 1.0})
+    if node.type.kind in (Kind.CONDITION, Kind.CATEGORY):
+        return {}
+    parts = [_slopes(each, derived) for each in node.arguments]
+    names = {name for part in parts for name in part}
+    if node.operation in ("if", "min", "max", "abs", "negative", "same", "+", "-"):
+        return {name: (sum if node.operation in "+-" else max)(part.get(name, 0) for part in parts) for name in names}
+    last = node.arguments[-1] if node.arguments else node
+    factor = abs(last.constants[0]) if node.operation in ("*", "/") and last.operation == "constant" else 0
+    factor = (factor if node.operation == "*" else 1 / factor) if factor else math.inf
+    return {name: parts[0].get(name, 1) * factor for name in names}
+
+
+def _types(columns: Sequence[ColumnSpec]) -> dict[str, Type]:
+    kinds = {ColumnType.NUMBER: Kind.NUMBER, ColumnType.CATEGORY: Kind.CATEGORY, ColumnType.DATE: Kind.DATE}
+    return {column.name: Type(kinds[column.type], tuple(column.values or ())) for column in columns}
+
+
+def _broken(field: str, problem: object) -> BrokenConstraintsError:
+    return BrokenConstraintsError([f"spec.{field}: {problem}"])
+
+
+def _validated(model: type[_Model], field: str, fields: Mapping[str, Any]) -> _Model:
+    try:
+        return model.model_validate(fields)
+    except ValidationError as error:
+        raise _broken(field, error.errors()[0]["msg"].removeprefix("Value error, ")) from None
+
+
+CONSTRAINTS: tuple[Constraint, ...] = (
+    require((has("derived") | has("where")).implies(has("table")), "derived and where require table"),
+)

@@ -1,0 +1,234 @@
+"""Computes the expressions of `metisfl.spec.expressions` for all rows of a table. Pure.
+
+All values are float64, and NaN where they are missing. As in SQL and R, `a and b` is false if one is false, `a or b` is
+true if one is true, and anything else that depends on a missing value is missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import reduce
+from typing import Any, NamedTuple, TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.spec.derived import Recipe
+from metisfl.spec.expressions import Kind, Node
+from metisfl.tables.preparation import Columns
+
+Floats: TypeAlias = NDArray[np.float64]
+Mask: TypeAlias = NDArray[np.bool_]
+
+_LARGEST = 1e24
+"""As for the numbers in a file."""
+
+_NUMERIC: Mapping[str, Callable[..., Any]] = {
+    "+": np.add,
+    "-": np.subtract,
+    "*": np.multiply,
+    "/": np.divide,
+    "**": np.power,
+    "negative": np.negative,
+    "abs": np.abs,
+    "exp": np.exp,
+    "log": np.log,
+    "sqrt": np.sqrt,
+}
+_COMPARISONS: Mapping[str, Callable[..., Any]] = {
+    "==": np.equal,
+    "!=": np.not_equal,
+    "<": np.less,
+    "<=": np.less_equal,
+    ">": np.greater,
+    ">=": np.greater_equal,
+}
+
+
+class Place(NamedTuple):
+    """Identifies a condition or a fault. `part` tells the sets of rows of one node apart."""
+
+    node: Node
+    part: str
+
+
+@dataclass
+class Trace:
+    """What happened in the rows for which an expression was computed, also within the derived columns that it reads."""
+
+    faults: dict[Place, Mask] = field(default_factory=dict)
+    """The rows that have no valid value, such as the logarithm of 0. The part says why. They are missing, and matter
+    only if no criterion excludes them."""
+
+    conditions: dict[Place, Mask] = field(default_factory=dict)
+    """Each set of rows that the expression treats differently from the others."""
+
+    def include(self, other: Trace, rows: Mask) -> None:
+        for own, theirs in ((self.faults, other.faults), (self.conditions, other.conditions)):
+            for place, found in theirs.items():
+                _add(own, place, found & rows)
+
+
+class Selection(NamedTuple):
+    """The result of some criteria."""
+
+    kept: Mask
+    excluded: list[Mask]
+    """For each criterion, the rows for which it is the first that is false. Last, the rows for which none is false,
+    but one is missing. Empty without criteria."""
+
+    trace: Trace
+
+
+class Evaluation:
+    """A table's derived columns, each computed when it is first needed. `columns`: as they were read, with `size` rows.
+
+    `clips`: derived numbers are moved to their bounds, and are no faults beyond them.
+    """
+
+    def __init__(self, recipe: Recipe, columns: Columns, size: int, *, clips: bool = False) -> None:
+        self.recipe, self.size = recipe, size
+        self._read, self._clips = columns, clips
+        self._derived: dict[str, tuple[Floats, Trace]] = {}
+
+    def column(self, name: str) -> NDArray[Any]:
+        """In the form of `Columns`."""
+        if name in self._read:
+            return self._read[name]
+        values = self._floats(name)
+        return values if self.recipe.columns[name].values is None else np.nan_to_num(values, nan=-1).astype(np.int32)
+
+    def trace(self, names: Iterable[str], rows: Mask) -> Trace:
+        """Of these columns in these rows."""
+        trace = Trace()
+        for name in names:
+            if name in self.recipe.formulas:
+                self._floats(name)
+                trace.include(self._derived[name][1], rows)
+        return trace
+
+    def select(self, criteria: Sequence[Node], among: Mask | None = None) -> Selection:
+        left = np.ones(self.size, np.bool_) if among is None else among
+        trace, excluded, unknown = Trace(), [], np.zeros(self.size, np.bool_)
+        for criterion in criteria:
+            values = self._compute(criterion, left, trace)
+            excluded.append(left & (values == 0))
+            left = left & ~excluded[-1]
+            unknown |= np.isnan(values)
+        trace.faults = {place: rows & left for place, rows in trace.faults.items()}
+        return Selection(left & ~unknown, [*excluded, left & unknown] if criteria else [], trace)
+
+    def _floats(self, name: str) -> Floats:
+        if name in self._read:
+            values = self._read[name]
+            return values if values.dtype.kind == "f" else np.where(values < 0, np.nan, values)
+        if name not in self._derived:
+            # In their order, so that a long chain of columns needs no deep recursion.
+            needed = self.recipe.behind([name]) - self._derived.keys()
+            self._derived.update((each, self._derive(each)) for each in self.recipe.formulas if each in needed)
+        return self._derived[name][0]
+
+    def _derive(self, name: str) -> tuple[Floats, Trace]:
+        formula, declared, trace = self.recipe.formulas[name], self.recipe.columns[name], Trace()
+        values = self._compute(formula, np.ones(self.size, np.bool_), trace)
+        low, high = float(declared.min or -_LARGEST), float(declared.max or _LARGEST)
+        if self._clips:
+            return values.clip(low, high), trace
+        for rows, why in (
+            (values < low, f"is below its min of {low:g}"),
+            (values > high, f"is above its max of {high:g}"),
+        ):
+            values = _without(values, rows, Place(formula, why), rows, trace)
+        return values, trace
+
+    def _compute(self, node: Node, rows: Mask, trace: Trace) -> Floats:
+        """The values in `rows` are right. Those in other rows are not used, and leave no trace."""
+        with np.errstate(all="ignore"):
+            values = self._operate(node, rows, trace)
+        if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
+            _divide(trace, node, rows, true=values == 1, false=values == 0)
+        return values
+
+    def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
+        match node.operation:
+            case "constant":
+                return np.full(self.size, node.constants[0], np.float64)
+            case "column":
+                trace.include(self.trace([node.text], rows), rows)
+                return self._floats(node.text)
+            case "if":
+                test = self._compute(node.arguments[0], rows, trace)
+                branches = zip(node.arguments[1:], (test == 1, test == 0), strict=True)
+                chosen, other = (self._compute(each, rows & own, trace) for each, own in branches)
+                return _unless_missing(np.where(test == 1, chosen, other), test)
+            case "and" | "or":
+                decisive, result = float(node.operation == "or"), np.full(self.size, float(node.operation == "and"))
+                for each in node.arguments:
+                    values = self._compute(each, rows & (result != decisive), trace)
+                    result = np.where((result == decisive) | (values == 1 - decisive), result, values)
+                return result
+        return _apply(node, [self._compute(each, rows, trace) for each in node.arguments], rows, trace)
+
+
+def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Floats:
+    """The operations that compute all of their arguments for the same rows."""
+    first = arguments[0]
+    match node.operation:
+        case "same":
+            return first
+        case "not":
+            return 1 - first
+        case "missing":
+            return np.isnan(first).astype(np.float64)
+        case "in":
+            return _unless_missing(np.isin(first, node.constants), first)
+        case "recode":
+            return _unless_missing(np.take(node.constants, np.nan_to_num(first).astype(np.intp)), first)
+        case "truth":
+            _divide(trace, node, rows, true=first == 1, false=first == 0)
+            wrong = (first != 0) & (first != 1) & ~np.isnan(first)
+            return _without(first, wrong, Place(node, "is used as a condition, and is neither 0 nor 1"), rows, trace)
+        case "cut":
+            groups = _unless_missing(np.searchsorted(node.constants, first), first)
+            _divide(trace, node, rows, **{f"group {at + 1}": groups == at for at in range(len(node.constants) + 1)})
+            return groups
+        case "min" | "max":
+            chosen: Floats = reduce(np.minimum if node.operation == "min" else np.maximum, arguments)
+            passed = {f"not argument {at + 1}": np.abs(each - chosen) > 0 for at, each in enumerate(arguments)}
+            _divide(trace, node, rows, **passed)
+            return chosen
+        case comparison if comparison in _COMPARISONS:
+            return _unless_missing(_COMPARISONS[comparison](*arguments), *arguments)
+    values = _unless_missing(_NUMERIC[node.operation](*arguments), *arguments)  # NaN ** 0 would be 1.
+    if node.operation == "abs":
+        _divide(trace, node, rows, negative=first < 0, positive=first > 0)
+    elif node.operation == "*" and any(each.type.kind is Kind.CONDITION for each in node.walk()):
+        _divide(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
+    invalid = ~np.isfinite(values) & ~_missing(arguments)
+    return _without(values, invalid, Place(node, "is not a finite number"), rows, trace)
+
+
+def _missing(arguments: Iterable[Floats]) -> Mask:
+    return np.asarray(reduce(np.logical_or, map(np.isnan, arguments)))
+
+
+def _unless_missing(values: NDArray[Any], *arguments: Floats) -> Floats:
+    missing = _missing(arguments)
+    return np.where(missing, np.nan, values) if missing.any() else values.astype(np.float64, copy=False)
+
+
+def _without(values: Floats, wrong: Mask, place: Place, rows: Mask, trace: Trace) -> Floats:
+    if not wrong.any():
+        return values
+    _add(trace.faults, place, wrong & rows)
+    return np.where(wrong, np.nan, values)
+
+
+def _divide(trace: Trace, node: Node, rows: Mask, **parts: Mask) -> None:
+    for part, found in parts.items():
+        _add(trace.conditions, Place(node, part), found & rows)
+
+
+def _add(sets: dict[Place, Mask], place: Place, rows: Mask) -> None:
+    sets[place] = sets[place] | rows if place in sets else rows

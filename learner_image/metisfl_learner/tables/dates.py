@@ -1,0 +1,51 @@
+"""Converts cells to dates. 03/04/2020 has two readings, so every format but ISO 8601 must be declared."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from contextlib import suppress
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.spec.expressions import day_of
+from metisfl_learner.tables.cells import Cells
+from metisfl_learner.tables.errors import CellError, shown
+from metisfl_learner.tables.labels import distinct_codes
+from metisfl_learner.tables.numbers import MISSING_NUMBERS, Notation
+from metisfl_learner.tables.options import date_pattern
+
+_ISO = "YYYY-MM-DD"
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_YEARS = range(1800, 2200)
+"""Others are typing errors, or codes such as 9999-12-31."""
+
+
+def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
+    """Days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
+    own, markers = notation.own, {*MISSING_NUMBERS, "nat", *(each.lower() for each in notation.missing)}
+    patterns = [date_pattern(each) for each in (_ISO, notation.dates) if each]
+    texts, positions = distinct_codes(cells)
+    days = np.full(len(texts), np.nan)
+    for index, text in enumerate(each.strip().lower() for each in texts):
+        if markers.isdisjoint((text, text.removesuffix(" 00:00:00"))):
+            days[index] = _day(text, patterns)
+    if (wrong := np.isinf(found := days[positions])).any():
+        text = texts[positions[at := int(wrong.argmax())]].strip()
+        problem = (
+            f"{shown(text)} is not a date from {_YEARS[0]} to {_YEARS[-1]} in the format {notation.dates or _ISO}. "
+            f"Correct it, or name the column's format, as in {own.parameter('dates', 'DD.MM.YYYY')}"
+        )
+        raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
+    return np.asarray(found)
+
+
+def _day(text: str, patterns: list[re.Pattern[str]]) -> float:
+    """Infinite if the text is no date."""
+    for found in filter(None, (each.fullmatch(text) for each in patterns)):
+        with suppress(ValueError):
+            month = int(found["M"]) if found["M"].isdigit() else _MONTHS.index(found["M"]) + 1
+            if int(found["Y"]) in _YEARS:
+                return day_of(datetime.date(int(found["Y"]), month, int(found["D"])))
+    return np.inf

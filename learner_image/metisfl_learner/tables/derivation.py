@@ -1,0 +1,64 @@
+"""Applies `spec.derived` and `spec.where` to the rows of a file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+
+from metisfl.sites.row_sets import RowSet
+from metisfl.spec.derived import Recipe
+from metisfl.tables.evaluation import Evaluation, Mask, Trace
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.reading import Rows
+
+
+class Derivation:
+    """The rows of a file that meet `spec.where`, and their columns. Methods raise TableError.
+
+    `clips`: a value that is not valid becomes missing, because a refusal would be an answer without noise.
+    """
+
+    def __init__(self, rows: Rows, recipe: Recipe, *, clips: bool = False) -> None:
+        self._rows, self._clips = rows, clips
+        # 0.1 as a float32 is above 0.1, so a comparison would depend on the format of the file.
+        decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if not recipe.is_plain}
+        self.evaluation = Evaluation(recipe, {**rows.columns, **decimals}, len(rows.numbers), clips=clips)
+        self.selection = self.evaluation.select(recipe.criteria)
+        self.check(self.selection.trace)
+
+    def check(self, trace: Trace) -> None:
+        for (node, why), rows in () if self._clips else trace.faults.items():
+            if count := np.count_nonzero(rows):
+                more = f" (the first of {count} such rows)" if count > 1 else ""
+                error = TableError(
+                    f"{self._rows.name}: row {self._rows.numbers[rows.argmax()]}{more}: {node.text} {why}; correct "
+                    "the file, or have the study exclude such rows with where, or treat them with if-else"
+                )
+                error.shared = f"in some row, {node.text} {why}; exclude such rows with where, or use if-else"
+                raise error
+
+    def table(self, names: Sequence[str]) -> Rows:
+        """The selected rows with these columns."""
+        kept = slice(None) if self.selection.kept.all() else self.selection.kept  # A slice copies nothing.
+        self.check(self.evaluation.trace(names, self.selection.kept))
+        rows, columns = self._rows, {name: self.evaluation.column(name)[kept] for name in names}
+        digests = None if rows.digests is None else rows.digests[kept]
+        return replace(rows, columns=columns, numbers=rows.numbers[kept], digests=digests)
+
+    def conditions(self, names: Iterable[str], rows: Mask, *traces: Trace) -> dict[str, RowSet]:
+        """By their words: the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart."""
+        found: dict[str, RowSet] = {}
+        for trace in (self.selection.trace, *traces, self.evaluation.trace(names, rows)):
+            for (node, part), each in trace.conditions.items():
+                words = f"'{node.text}' ({part})"
+                while words in found and not np.array_equal(found[words], each):
+                    words += " again"
+                found[words] = each
+        return found
+
+
+def _as_written(values: np.typing.NDArray[np.float64]) -> np.typing.NDArray[np.float64]:
+    return np.asarray(pa.array(values.astype(np.float32)).cast(pa.string()).cast(pa.float64()), np.float64)
