@@ -57,6 +57,7 @@ nav:
       - Files of tables: tables/files.md
       - Held-out rows and statistics: tables/statistics.md
       - Analyses: tables/analyses.md
+      - Criteria and derived columns: tables/expressions.md
       - Results of analyses: tables/results.md
       - Regression and survival: tables/regression-and-survival.md
       - Boosted trees: tables/boosted-trees.md

@@ -109,6 +109,12 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
         "yes": {"table.columns": [{"name": "n"}]},
         # Each person has two rows, and the learners hold out a fold.
         "persons": {"table.columns": [{"name": "n"}], "table.person": "id"},
+        # Each learner has further rows, which the criterion excludes.
+        "derived": {
+            "table.columns": [{"name": "half", "auxiliary": True}],
+            "derived": [{"name": "n", "value": "2 * half"}],
+            "where": "n > 0",
+        },
     },
     "fault": _outside_of_spec("no", "failing", "slow"),
     "interruption": _outside_of_spec("no", "resume", "restore", "more-rounds"),
@@ -174,7 +180,10 @@ _CONFLICTS = (
     (_other_than("noise", "no", "study"), _one_of("baseline", "yes") | _other_than("table", "no")),
     (
         _one_of("noise", "study"),
-        _one_of("baseline", "yes") | _one_of("evaluator", "yes") | _one_of("selection", "PowerOfChoice"),
+        _one_of("baseline", "yes")
+        | _one_of("evaluator", "yes")
+        | _one_of("selection", "PowerOfChoice")
+        | _one_of("table", "derived"),
     ),
     (
         _one_of("script", "yes"),

@@ -55,6 +55,8 @@ class CombinationLearner(Learner):
         import pandas  # only here, as it takes a second
 
         frame = pandas.DataFrame({"n": model.column(self._name)})
+        if self._plan.row["table"] == "derived":
+            frame = pandas.DataFrame({"half": [*(frame["n"] / 2), *range(-20, 0)]})
         if self._plan.row["table"] == "persons":
             table = self.context.table(
                 frame.assign(id=[f"{self._name} {row // 2}" for row in frame.index]), fold=(1, 3)

@@ -160,6 +160,8 @@ def _policy(plan: Plan) -> dict[str, object]:
         spec["differentialPrivacy"] = {"maxEpsilon": "300000", "metrics": "Private"}
     if plan.row["noise"] == "persons":
         spec["differentialPrivacy"]["unit"] = "Person"
+    if plan.row["table"] == "derived":
+        spec["expressions"] = True
     if plan.row["table"] == "persons":
         spec["table"] = {"person": plan.spec["table"]["person"]}
     return {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": spec}

@@ -21,7 +21,7 @@ QUICK = (
     "undefined_metric=yes,pooled=yes,best=yes,interruption=restore",
     "rule=Custom,selection=Custom,codec=Int8,dtype=float16,tied=yes,table=persons,interruption=resume",
     "noise=study,masks=yes,policy=yes,aggregator=join,table=persons,best=yes,interruption=resume",
-    "masks=Ckks,weighting=CompletedBatches,dtype=float64,frozen=yes,tied=yes,table=yes,fault=failing,interruption=restore",
+    "masks=Ckks,weighting=CompletedBatches,dtype=float64,frozen=yes,tied=yes,table=derived,fault=failing,interruption=restore",
     "script=yes,optimizer=Nesterov,masks=yes,policy=yes,frozen=yes,tied=yes,initial_model=yes,pooled=yes,fault=failing",
     "codec=Int4,optimizer=Nesterov,selection=RoundRobin,frozen=yes,tied=yes,evaluator=yes,pooled=yes,interruption=resume",
     "topology=Swarm,dtype=bfloat16,frozen=yes,tied=yes,evaluator=yes,best=yes,interruption=restore",

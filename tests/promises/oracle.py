@@ -322,6 +322,16 @@ def _sums_are_over_equal_or_distinct_rows(_, starts):
         assert len(one ^ other) >= starts[0].start.policy["table"]["minCount"], f"sums that differ by {one ^ other}"
 
 
+@promise("expressions")
+def _criteria_are_allowed_and_single_out_nobody(allowed, starts):
+    """Only criteria such as `row >= 3` are drawn, which leave out so many rows."""
+    tables = [json.loads(answer.terms["table"]) for answer, _ in _analysed(starts)]
+    limits = {int(table["where"].split()[-1]) for table in tables if "where" in table}
+    assert allowed or not limits
+    for one, other in combinations({0, *limits}, 2):
+        assert abs(one - other) >= starts[0].start.policy["table"]["minCount"], f"rows from {one} and from {other}"
+
+
 @promise("rowSetExceptions")
 def _an_exception_allows_no_other_study(_, starts):
     """No study has the code that is drawn, because codes depend on the record's key."""

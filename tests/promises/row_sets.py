@@ -47,3 +47,19 @@ def draw_row_sets(seed: int) -> list[Start]:
         offers = [Offer(terms, tasks, [])]
         starts.append(Start(POLICY, ENTRYPOINT, f"study-{number}", members=members, has_key=False, offers=offers))
     return starts
+
+
+def draw_criteria(seed: int) -> list[Start]:
+    """With an odd seed, the policy allows expressions and says nothing of `rowSets`."""
+    draw, starts = _AnalysesDraw(seed), []
+    policy = {"analyses": [TOTAL], "table": POLICY["table"], "expressions": bool(seed % 2)}
+    for number, limit in enumerate((3, 11, 12) if seed % 2 else (11,)):
+        table = {"columns": [{"name": "row"}], "minCount": 11, "where": f"row >= {limit}"}
+        terms = {
+            name: value for name, value in draw.offer(f"uid-{number}").terms.items() if name != "secureAggregation"
+        }
+        analyses = [{"name": "common", "type": "Custom", "entrypoint": TOTAL}]
+        terms |= {"table": json.dumps(table), "analyses": json.dumps(analyses)}
+        offers = [Offer(terms, [Request({"question": json.dumps(draw.step("common"))}, draw.roster())], [])]
+        starts.append(Start(policy, ENTRYPOINT, f"study-{number}", members=0, has_key=False, offers=offers))
+    return starts

@@ -17,7 +17,7 @@ from tests.promises import accountant, oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
-from tests.promises.row_sets import draw_row_sets
+from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
@@ -77,6 +77,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert {field.partition(".")[0] for field in reached_by_analyses} == set(POLICY_OF_ANALYSES)
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
     reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
+    reached |= (await check_seeds([2010], tmp_path, draw_criteria))[0]
     assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS}
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
@@ -99,6 +100,14 @@ async def test_no_study_leaves_out_a_few_rows(tmp_path):
     for story in stories:
         assert sum(start.refused("rowSets") for start in story) == 2
         assert sum(bool(start.of_kind("sums")) for start in story) == 2
+
+
+async def test_no_criterion_leaves_out_a_few_rows(tmp_path):
+    reached, (refusing, allowing) = await check_seeds([2010, 2011], tmp_path, draw_criteria)
+    assert "expressions" in reached
+    assert not refusing[0].of_kind("sums")
+    assert [start.refused("rowSets") for start in allowing] == [True, False, True]
+    assert allowing[1].of_kind("sums")
 
 
 @pytest.mark.slow

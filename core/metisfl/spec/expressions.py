@@ -86,6 +86,17 @@ class Node:
     def size(self) -> int:
         return 1 + sum(each.size for each in self.arguments)
 
+    def is_like(self, other: Node) -> bool:
+        """Whether both are the same apart from their spelling."""
+        own, theirs = (
+            [
+                (n.operation, n.type, repr(n.constants), len(n.arguments), n.operation == "column" and n.text)
+                for n in each.walk()
+            ]
+            for each in (self, other)
+        )
+        return own == theirs
+
     def walk(self) -> Iterator[Node]:
         yield self
         for each in self.arguments:
@@ -253,8 +264,7 @@ class _Parser:
                 return self._node(at, "if", kind, self._condition(test), *branches)
             case ast.Call(ast.Name(name), arguments, []):
                 return self._call(at, name, arguments)
-            case _:
-                self._refuse(at, _ADVICE.get(type(getattr(at, "op", at)), _ALLOWED))
+        raise ExpressionError(self._text, self._span(at).start, _ADVICE.get(type(getattr(at, "op", at)), _ALLOWED))
 
     def _column(self, at: ast.expr) -> Node:
         if (name := self.source(at).removeprefix("`").removesuffix("`")) not in self._columns:

@@ -77,6 +77,11 @@ class Preparation(BaseModel):
         expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, own))
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
+        # A file may have the column itself. Two formulas, however, would give one name two meanings.
+        ours, theirs = recipe_of(table), recipe_of(trained.table)
+        for name in sorted(ours.behind(each.name for each in table.inputs) & ours.formulas.keys()):
+            if name in theirs.formulas and not ours.formulas[name].is_like(theirs.formulas[name]):
+                raise ValueError(f"the model derives the input '{name}' as {theirs.formulas[name].text}; do the same")
         return own
 
     def to_json(self) -> str:

@@ -1,0 +1,269 @@
+"""Sites apply `where` and `derived` to their files, under their policies."""
+
+import json
+from pathlib import Path
+from unittest.mock import Mock
+
+import numpy as np
+import pandas as pd
+import pytest
+import yaml
+
+from metisfl.analyses.course import Course
+from metisfl.analyses.sums import Census, CensusOf, Step
+from metisfl.federation.terms import required_capabilities, table_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.proto.v1 import model_pb2
+from metisfl.sites.policy import PolicySpec
+from metisfl.sites.record import Record
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec import parse_federation
+from metisfl.spec.studies import analyses_json
+from metisfl.tables.preparation import Preparation
+from metisfl.tables.questions import Excluded
+from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
+from metisfl.wire.model_files import PREPARATION_FILE
+from metisfl.wire.sums import SumError, Summands
+from metisfl_learner.commands.conflicts import conflicts
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.approval import Approval
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.tables import read_inputs
+from metisfl_learner.tables.access import TableAccess
+from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.options import FileOptions
+from metisfl_learner.tables.splitting import Share
+from metisfl_learner.terms import Terms
+
+EXAMPLE = Path(__file__).parents[4] / "examples/published-study"
+EXPECTED = json.loads(Path(__file__).with_name("breast.json").read_text())
+"""Coefficients and standard errors of R's coxph, on the pooled rows of the example."""
+
+UNSCALED = {"statistics": "Disabled", "scaling": "None"}
+MEAN = {"name": "mean", "type": "Table", "columns": ["weight"]}
+
+
+def federation(columns=("age", "weight"), table=None, **fields):
+    declared = {"columns": [{"name": each} if isinstance(each, str) else each for each in columns], **(table or {})}
+    spec = {"table": declared, "learner": {"dataset": "patients"}, "learnerGroups": [{"name": "sites"}], **fields}
+    spec["learner"] |= {} if fields.get("analyses") else {"entrypoint": "own:Learner"}
+    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}, "spec": spec}
+    return parse_federation(document)
+
+
+def terms_of(spec, **fields):
+    fields |= {"table": table_of(spec), "analyses": analyses_json(spec.analyses), "federation_uid": "uid"}
+    return Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, federation="f", **fields))
+
+
+def site_of(spec, source, parameters=None, *, masked=False):
+    tables = TableAccess(table_of(spec), analyses=analyses_json(spec.analyses), masked=masked)
+    with pytest.raises(StatisticsNeeded) as needed:
+        tables.read_for_analyses(str(source), FileOptions().overridden_by(parameters or {}), Mock(), Mock())
+    return needed.value.contribution
+
+
+def total(sites, question):
+    answers = [site.answer(question.to_json()) for site in sites]
+    wide = tuple(map(sum, zip(*(each.wide for each in answers), strict=True)))
+    return Summands(wide, sum(each.counts for each in answers))
+
+
+def table(spec, source, parameters=None, **fields):
+    tables, options = TableAccess(table_of(spec), **fields), FileOptions().overridden_by(parameters or {})
+    return tables.read(source, Share.of(0, None), options, None, Mock(), Mock())
+
+
+@pytest.fixture
+def file(tmp_path):
+    """One person is 83, and five are 65."""
+    age = np.repeat([40, 50, 65, 70, 83], [60, 60, 5, 74, 1])
+    pd.DataFrame({"age": age, "weight": 60 + np.arange(200) / 7}).to_csv(tmp_path / "site.csv", index=False)
+    return tmp_path / "site.csv"
+
+
+@pytest.mark.parametrize("masked", [False, True])
+def test_the_published_study_has_the_values_of_r(masked):
+    document = yaml.safe_load((EXAMPLE / "federation.yaml").read_text())
+    spec = parse_federation(document).spec
+    groups = [group.parameters for group in spec.learner_groups]
+    sites = [site_of(spec, EXAMPLE / each["data"], each, masked=masked) for each in groups]
+    census = CensusOf(spec.analyses, spec.derived_table)
+    for entry in (each for each in spec.analyses if each.name in EXPECTED):
+        course = Course(entry, spec.derived_table, masked=masked)
+        found = course.first()
+        while isinstance(found, Step):
+            found = course.after(found, total(sites, found))
+        estimates = [[term.estimate, term.standard_error] for term in found.terms]
+        np.testing.assert_allclose(estimates, EXPECTED[entry.name], rtol=0, atol=1e-6)
+        excluded = census.excluded(total(sites, Census()), entry)
+        assert excluded[0].rows == 1436
+        assert (found.rows + sum(each.rows for each in excluded), found.rows_left_out) == (2982 + 686, 0)
+
+
+@pytest.mark.parametrize(
+    ("wheres", "message"),
+    [(["ward == 0"], "sites have rows for it"), ([None, "ward != 0"], "its rows differ .* at fewer than")],
+)
+def test_a_criterion_cannot_take_one_site_out_of_the_masks(file, wheres, message):
+    analyses = [MEAN | {"name": f"mean-{index}", "where": where} for index, where in enumerate(wheres)]
+    spec, sites = federation(["ward", "weight"], analyses=analyses).spec, []
+    for ward in range(4):
+        pd.read_csv(file).assign(ward=ward).to_csv(file, index=False)
+        sites.append(site_of(spec, file, masked=True))
+    with pytest.raises(SumError, match=message):
+        CensusOf(spec.analyses, spec.derived_table).contributors(total(sites, Census()), spec.analyses[-1], 3)
+
+
+DATES = [{"name": "in.dt", "type": "Date"}, {"name": "out", "type": "Date"}]
+DAYS = {"table": UNSCALED, "derived": [{"name": "days", "value": "out - `in.dt`"}]}
+
+
+@pytest.mark.parametrize(
+    ("form", "cells"),
+    [
+        (None, ["1968-02-28 23:00:00", "1968-03-01"]),
+        (None, [pd.Timestamp("1968-02-28"), pd.Timestamp("1968-03-01 01:00")]),
+        ("dd.mm.yyyy", ["28.02.1968", " 1.3.1968"]),
+        ("M/D/YYYY", ["2/28/1968 1:30 PM", "1968-03-01"]),
+        ("DDMMMYYYY", ["28FEB1968", "01mar1968"]),
+        ("YYYYMMDD", [19680228, 19680301]),
+    ],
+)
+def test_dates_give_days(form, cells):
+    frame = pd.DataFrame([cells], columns=["in.dt", "out"])
+    assert table(federation(DATES, **DAYS).spec, frame, form and {"table.dates": form}).train.x.tolist() == [[2]]
+
+
+@pytest.mark.parametrize("cell", ["03/04/2020", "2021-02-29", "9999-12-31", 43831])
+def test_a_doubtful_date_is_refused(cell):
+    with pytest.raises(TableError, match=r"row 1, column 'out': .* is not a date .*table.dates.out"):
+        table(federation(DATES, **DAYS).spec, pd.DataFrame({"in.dt": ["2020-01-01"], "out": [cell]}))
+
+
+def test_training_and_prediction_get_the_same_inputs(file, tmp_path):
+    derived = [{"name": "heavy", "value": "weight > 80"}, {"name": "years", "value": "log(age - 39)"}]
+    columns = [{"name": name, "auxiliary": True} for name in ("age", "weight")]
+    spec = federation(columns, {**UNSCALED, "target": "heavy"}, derived=derived, where="age > 40").spec
+    rows, found = pd.read_csv(file), table(spec, file)
+    assert found.features == ["years"]
+    np.testing.assert_allclose(found.train.x[:, 0], np.log(rows.age[60:] - 39), rtol=1e-6)
+    np.testing.assert_array_equal(found.train.y, rows.weight[60:] > 80)
+    (tmp_path / PREPARATION_FILE).write_text(stored := Preparation.of(spec.derived_table, None).to_json())
+    np.testing.assert_array_equal(read_inputs(tmp_path, rows[["age"]])[60:], found.train.x)
+    np.testing.assert_array_equal(table(spec, file, evaluator=True, preparation=stored).frame, found.frame)
+
+
+def test_validation_refuses_an_input_that_is_derived_in_another_way():
+    one, other = (federation(derived=[{"name": "old", "value": f"age>{age}"}], table=UNSCALED).spec for age in (60, 65))
+    with pytest.raises(ValueError, match="derives the input 'old'"):
+        Preparation.for_model(other.derived_table, Preparation.of(one.derived_table, None).to_json())
+
+
+def test_statistics_count_the_excluded_rows(file):
+    spec = federation(where="age > 40 and age != 65 and age < 80").spec
+    with pytest.raises(StatisticsNeeded) as needed:
+        table(spec, file)
+    found = Excluded().totals(spec.derived_table, total([needed.value.contribution] * 2, Excluded()))
+    assert [(each.criteria, each.rows) for each in found] == [(["age > 40"], 120), (["age != 65", "age < 80"], 12)]
+
+
+def test_a_value_that_cannot_be_computed_is_refused_unless_answers_have_noise(file):
+    derived = [{"name": "it", "value": "log(age - 40)", "min": "0", "max": "3"}]
+    spec = federation(table=UNSCALED, derived=derived).spec
+    with pytest.raises(TableError, match=r"row 2 \(the first of 60 such rows\): log\(age - 40\) is not a finite"):
+        table(spec, file)
+    assert set(table(spec, file, clips=True).train.x[:, 2].round(1).tolist()) == {1.5, np.float32(2.3).item(), 3}
+
+
+def test_a_limit_means_the_same_for_float32():
+    frame = pd.DataFrame({"age": np.float32([0.1, 0.2]), "weight": [1, 2]})
+    assert table(federation(table=UNSCALED, where="age <= 0.1").spec, frame).frame.weight.tolist() == [1]
+
+
+def take_part(file, policy=None, **fields):
+    spec = federation(table=UNSCALED, **fields).spec
+    allowed = PolicySpec.model_validate({"analyses": ["Table"], "expressions": True, **(policy or {})})
+    gate = Gate(Rules(allowed), row_record=Record(file.parent / "records", "patients"))
+    gate.accept(terms := terms_of(spec), Mock())
+    if spec.analyses is None:
+        tables = TableAccess(terms.table)
+        tables.read(file, Share.of(None, None), FileOptions(), None, Mock(), Mock())
+        gate.accept_rows(tables.used_rows, Mock())
+        return
+    site = site_of(spec, file)
+    sums = gate.begin_sums(terms, site.rows, Mock(), Mock(), site.used_rows)
+    for question in (Census(), Course(spec.analyses[0], spec.derived_table, masked=False).first()):
+        sums.release_answer(question.to_json(), site.answer(question.to_json()))
+
+
+KINDS = pytest.mark.parametrize("kind", [{}, {"analyses": [{"name": "all", "type": "Table"}]}], ids=["trains", "sums"])
+
+
+@KINDS
+@pytest.mark.parametrize(
+    "value",
+    [
+        "(age == 83) * weight + 5",
+        "weight if age != 83 else 0",
+        "min(age, 82)",
+        "(age >= 65) - (age >= 66)",
+        "(age < 45) * (weight > 68) * weight",
+        "age < 45 and weight > 68",
+    ],
+)
+def test_a_condition_that_singles_out_a_few_persons_is_refused(file, kind, value):
+    derived = [{"name": "it", "value": value, "auxiliary": True}, {"name": "shown", "value": "it + weight"}]
+    with pytest.raises(PolicyError, match=r"spec\.rowSets: the criteria or conditions"):
+        take_part(file, derived=derived, **kind)
+    take_part(file, {"rowSets": "Warn"}, derived=derived, **kind)
+
+
+@KINDS
+def test_criteria_are_compared_with_those_of_earlier_studies(file, kind):
+    for where in ("age >= 65", "age > 64", "age >= 50"):
+        take_part(file, where=where, **kind)
+    with pytest.raises(PolicyError, match=r"spec\.rowSets"):
+        take_part(file, where="age >= 66", **kind)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"where": "age > 45"}, {"derived": [{"name": "it", "value": "age"}]}, {"analyses": [MEAN | {"where": "age>45"}]}],
+)
+def test_policy_approval_and_release_must_allow_expressions(file, fields):
+    study, plain = federation(**fields), federation(analyses=[MEAN] if "analyses" in fields else None)
+    with pytest.raises(PolicyError, match=r"spec\.expressions"):
+        take_part(file, {"expressions": None}, **fields)
+    offered, approved = (StudyTerms.of(each, "uid", each.spec.learner_groups[0]) for each in (study, plain))
+    assert (
+        conflicts(PolicySpec(analyses=["Table"], expressions=True, table={"columns": ["age", "weight"]}), offered, {})
+        == []
+    )
+    assert conflicts(PolicySpec(analyses=["Table"]), offered, {})[0].startswith("expressions")
+    Approval(offered, {}).check_terms(terms_of(study.spec))
+    with pytest.raises(PolicyError, match="has not approved these"):
+        Approval(approved, {}).check_terms(terms_of(study.spec))
+    earlier = set(announced()) - {EXPRESSIONS.number}
+    assert "capability Expressions" in refusal(required_capabilities(study.spec), earlier, "learner")
+
+
+def test_the_policy_judges_columns_that_only_expressions_read(file):
+    with pytest.raises(PolicyError, match="may not read the column 'age'"):
+        take_part(file, {"table": {"columns": ["weight"]}}, columns=[{"name": "age", "auxiliary": True}, "weight"])
+
+
+@pytest.mark.parametrize(("value", "is_refused"), [("min(age, 90)", False), ("age * 2", True), ("age + age", True)])
+def test_a_derived_time_cannot_make_steps_finer(value, is_refused):
+    curves = {"name": "curves", "type": "KaplanMeier", "time": "time", "event": "weight", "timeStep": "7"}
+    study = federation(derived=[{"name": "time", "value": value, "max": "200"}], analyses=[curves])
+    policy = PolicySpec(analyses=["KaplanMeier"], expressions=True, min_time_step="7")
+    assert bool(conflicts(policy, StudyTerms.of(study, "uid", study.spec.learner_groups[0]), {})) == is_refused
+
+
+def test_a_site_refuses_criteria_with_noise_although_the_controller_has_not():
+    noise = pb.DifferentialPrivacy(epsilon=1, delta=1e-5, clip_norm=1)
+    with pytest.raises(FatalError, match="where cannot be combined with differential privacy"):
+        Gate().accept(terms_of(federation(table=UNSCALED, where="age > 1").spec, differential_privacy=noise), Mock())
