@@ -270,6 +270,7 @@ class CustomResult(_Document):
     type: Literal["Custom"] = "Custom"
     values: dict[str, Any] = {}
     sites: _Sites = None
+    excluded: list[Exclusion] = []
     problems: list[Problem] = []
 
 

@@ -41,14 +41,14 @@ def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     for name, result in results.items():
         heading, *lines = _lines(result)
         heading += "" if result.sites is None else f"; {plural(result.sites, 'site')}"
-        lines += excluded_lines(result.excluded, result.min_count)
+        lines += excluded_lines(result.excluded)
         lines += [f"warning: {problem.reason}: {problem.message}" for problem in result.problems]
         yield from map(printable, (f"{name}: {heading}", *(f"  {line}" for line in lines), ""))
 
 
-def excluded_lines(excluded: Sequence[Exclusion], min_count: int) -> Iterator[str]:
+def excluded_lines(excluded: Sequence[Exclusion]) -> Iterator[str]:
     for each in excluded:
-        rows = f"fewer than {min_count} rows" if each.rows is None else plural(each.rows, "row")
+        rows = "fewer than minCount rows" if each.rows is None else plural(each.rows, "row")
         yield f"excluded {rows}: {each.reason}"
 
 

@@ -25,7 +25,7 @@ def statistics_lines(document: StatisticsDocument) -> Iterator[str]:
         f"{plural(document.rows, 'training row')} of {plural(document.learners, 'learner')}; "
         f"counts below {document.min_count} are merged with others"
     )
-    yield from map(printable, excluded_lines(document.excluded, document.min_count))
+    yield from map(printable, excluded_lines(document.excluded))
     if numbers := [column for column in document.columns if column.mean is not None]:
         heading = ["column", "missing", "mean", "deviation", *(f"{percent} %" for percent in _PERCENTS), "histogram"]
         yield from ("", *_aligned([heading, *(_number_row(column, document) for column in numbers)]))

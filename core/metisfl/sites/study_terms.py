@@ -95,7 +95,7 @@ class StudyTerms(SpecModel):
 
     @property
     def recipe(self) -> Recipe | None:
-        return self.table and Recipe(table=self.table, derived=self.derived, where=self.where)
+        return None if self.table is None else Recipe(table=self.table, derived=self.derived, where=self.where)
 
     @property
     def declaration(self) -> str:

@@ -27,7 +27,7 @@ _MAX_OPERATIONS = 2000
 _ARITHMETIC = {ast.Add: "+", ast.Sub: "-", ast.Mult: "*", ast.Div: "/", ast.Pow: "**"}
 _COMPARISONS = {ast.Eq: "==", ast.NotEq: "!=", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
 _FUNCTIONS = ("abs", "cut", "exp", "log", "max", "min", "missing", "sqrt")
-_ADVICE: Mapping[type[ast.AST], str] = {
+_ADVICE: Mapping[type, str] = {
     ast.Attribute: "a name with a point must stand in backticks, such as `fu.date`",
     ast.BitAnd: "write 'and' instead of '&'",
     ast.BitOr: "write 'or' instead of '|'",

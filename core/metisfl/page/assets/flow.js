@@ -2,7 +2,7 @@
 
 import { plural } from "./format.js";
 
-export const excludedTexts = ({ excluded = [], minCount }) => excluded.map(({ criteria, undecided, rows }) => {
+export const excludedTexts = ({ excluded = [] }) => excluded.map(({ criteria, undecided, rows }) => {
   const reasons = [...criteria.map((criterion) => `not (${criterion})`), ...(undecided ? ["a missing value in a criterion"] : [])];
-  return `Excluded ${Number.isInteger(rows) ? plural(rows, "row") : `fewer than ${minCount} rows`}: ${reasons.join(", or ")}.`;
+  return `Excluded ${Number.isInteger(rows) ? plural(rows, "row") : "fewer than minCount rows"}: ${reasons.join(", or ")}.`;
 });
