@@ -77,6 +77,7 @@ RULES: Mapping[str, _IsWeaker] = {
     **{f"policy.min{name}": _lower for name in ("Examples", "BatchSize", "TimeStep")},
     **{f"policy.max{name}": _higher for name in ("Trainings", "Evaluations", "Statistics", "Sums")},
     "policy.parameters": _allows_more_values,
+    "policy.expressions": lambda _, new: bool(new),
     "policy.rowSets": _was("Distinct"),
     "policy.table.person": _was_set,
     "policy.table.minCount": _lower,
@@ -143,6 +144,8 @@ def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
         policy = site.spec.policy(name)
         # Under the name of another record, the limits begin again from zero.
         dataset["record"] = policy.dataset if limits_of(policy) else None
+        if policy.refuses_similar_rows:
+            dataset["policy"]["rowSets"] = "Distinct"  # It can also be the default.
         if data := dataset["parameters"].get("data"):
             dataset["parameters"]["data"] = str((folder.root / data).resolve())
     # Only whether there are commands matters for `notify`.

@@ -44,8 +44,8 @@ def limits_of(policy: PolicySpec) -> dict[str, Any]:
     fields = policy.model_dump(mode="json", by_alias=True, exclude_none=True)
     if policy.protected_person is not None:
         fields["differentialPrivacy"]["person"] = policy.protected_person
-    names = (*LIMITS.values(), "differentialPrivacy", *(["rowSets"] if policy.refuses_similar_rows else []))
-    return {name: fields[name] for name in names if name in fields}
+    limits = {name: fields[name] for name in (*LIMITS.values(), "differentialPrivacy") if name in fields}
+    return limits | ({"rowSets": "Distinct"} if policy.refuses_similar_rows else {})
 
 
 def records_folder(environment: Mapping[str, str], state_dir: Path | None) -> Path | None:

@@ -25,7 +25,7 @@ class Counted:
     rows: NDArray[np.intp]
     persons: NDArray[Any] | None = None
     excluded: Sequence[int] = ()
-    """See `metisfl.disclosure.flow.counts`."""
+    """See `metisfl.analyses.flow.counts`."""
     _values: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
     _ranges: dict[str, dict[tuple[float, float], NDArray[Any]]] = field(default_factory=dict, init=False, repr=False)
 

@@ -147,7 +147,7 @@ class TableAccess:
 
     def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
         """This learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""
-        from metisfl.disclosure import flow
+        from metisfl.analyses import flow
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
         from metisfl_learner.tables.derivation import Derivation

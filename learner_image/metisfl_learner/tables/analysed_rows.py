@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.analyses import flow
 from metisfl.analyses.building import build_analysis
 from metisfl.analyses.interface import Analysis, AnalysisError, Rows
 from metisfl.analyses.sums import Census, CensusOf, Sizes, Step, read_asked
-from metisfl.disclosure import flow
 from metisfl.entrypoints import explain
 from metisfl.host.files import write_text
 from metisfl.sites.row_sets import RowSet, UsedRows

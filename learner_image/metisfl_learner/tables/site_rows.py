@@ -36,7 +36,7 @@ class SiteRows:
     """Whether persons are the unit of private statistics."""
 
     excluded: Sequence[int] = ()
-    """See `metisfl.disclosure.flow.counts`."""
+    """See `metisfl.analyses.flow.counts`."""
 
     @property
     def rows(self) -> int:

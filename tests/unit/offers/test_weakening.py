@@ -23,6 +23,7 @@ PAIRS = [
     ({"maxTrainings": 0}, {}),
     ({"maxSums": 9}, {"maxSums": 10}),
     ({}, {"analyses": ["Cox"]}),
+    ({}, {"expressions": True}),
     ({"rowSets": "Distinct"}, {"rowSets": "Warn"}),
     ({}, {"rowSetExceptions": ["a/4f1c09aa27d3"]}),
     ({"minTimeStep": "10"}, {"minTimeStep": "9"}),
@@ -81,6 +82,16 @@ def test_weaker_limits_are_recorded_each_time_and_reported(staged, restarts):
     stage.command("report", "--html", stage.root / "report.html")
     assert text in (stage.root / "report.html").read_text()
     assert notice(SITE, stage.folder.entries()[-1], [])["event"] == "weakened"
+
+
+def test_a_weaker_rule_than_the_default_for_expressions_is_reported(staged):
+    stage = staged()
+    change(stage, policy={"expressions": True, "rowSets": "Distinct"})
+    before = recorded(stage)
+    change(stage, policy={"expressions": True})
+    assert recorded(stage) == before
+    change(stage, policy={"expressions": True, "rowSets": "Warn"})
+    assert 'policy.rowSets was "Distinct" and is "Warn"' in recorded(stage)[-1]
 
 
 def test_limits_follow_the_data_to_another_name(staged):

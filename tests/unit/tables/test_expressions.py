@@ -7,7 +7,7 @@ import re
 import numpy as np
 import pytest
 
-from metisfl.disclosure import flow
+from metisfl.analyses import flow
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.derived import Recipe, read_table
 from metisfl.tables.evaluation import Evaluation

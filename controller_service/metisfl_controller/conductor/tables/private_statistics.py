@@ -26,7 +26,7 @@ class PrivateStatistics:
 
     async def collect(self, total: Callable[[Question], Awaitable[Summands]]) -> StatisticsDocument:
         """`total`: adds up the answers to a question. Raises SumError and StateError."""
-        table, privacy, plan = self.spec.table, self.spec.differential_privacy, self._plan()
+        table, privacy, plan = self.spec.derived_table, self.spec.differential_privacy, self._plan()
         assert table is not None
         assert privacy is not None
         try:
