@@ -197,6 +197,9 @@ def _data(terms: StudyTerms) -> str:
     person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
     derived = "".join(f" The column “{each.name}” is computed as {each.value}." for each in terms.derived or ())
     where = f" Only rows are used where {terms.where}." if terms.where else ""
+    where += "".join(
+        f" “{each.name}” uses only rows where {each.where}." for each in terms.analyses or () if each.where
+    )
     names = ", ".join(column.name for column in terms.table.columns)
     return f"These columns of the data set “{terms.dataset}”: {names}.{person}{derived}{where}"
 

@@ -28,6 +28,7 @@ from metisfl.sites.policy import PolicyFile
 from metisfl.sites.record import Record, records_folder
 from metisfl.sites.row_history import notice_lines
 from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.studies import analyses_json
 
 _CHECK_SECONDS = 120
 _LEARNER = "metisfl_learner"
@@ -78,7 +79,8 @@ def lacking_data(folder: SiteFolder, site: Site, offer: Offer) -> list[Lack]:
         return []
     privacy = terms.differential_privacy
     clips = terms.table.is_private or bool(privacy and privacy.private_evaluations)
-    question = {"table": terms.declaration, "parameters": parameters, "clips": clips}
+    analyses = analyses_json(terms.analyses)
+    question = {"table": terms.declaration, "analyses": analyses, "parameters": parameters, "clips": clips}
     try:
         return [Lack(*each) for each in ask_learner("site_table", question, "the table was not checked")]
     except OfferError as error:

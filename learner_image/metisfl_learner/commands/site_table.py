@@ -1,6 +1,7 @@
 """Reads a site's table as a study declares it, before anything runs. `metisfl site` starts it.
 
-Standard input: JSON with `table`, `parameters`, and `clips`, if values beyond the declaration are not refused.
+Standard input: JSON with `table`, `analyses`, `parameters`, and `clips`, if values beyond the declaration are not
+refused.
 Standard output: a JSON list of the problems, each without and with what it quotes from the file.
 """
 
@@ -8,12 +9,15 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import read_table, recipe_of
+from metisfl.spec.studies import read_analyses
 from metisfl.spec.table import TableSpec
 from metisfl_learner.tables.clipping import read_clipped
+from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import row_digests
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import FileOptions
@@ -22,16 +26,19 @@ from metisfl_learner.tables.reading import Rows, read_rows
 _MAX_PROBLEMS = 5
 
 
-def problems(table: TableSpec, parameters: Mapping[str, str], *, clips: bool) -> list[tuple[str, str]]:
+def problems(
+    table: TableSpec, parameters: Mapping[str, str], *, clips: bool, analyses: Sequence[AnalysisSpec] = ()
+) -> list[tuple[str, str]]:
     """Reading ends at the first problem, so it is repeated without that column."""
     found: list[tuple[str, str]] = []
     read: Callable[..., Rows] = partial(read_clipped, outcomes=table.outcomes) if clips else read_rows
-    columns, names = list(table.columns), [table.person, *(column.name for column in table.columns)]
+    columns = list(recipe_of(table).table.columns)
+    names = [table.person, *(column.name for column in columns)]
     while columns and len(found) < _MAX_PROBLEMS:
         try:
             options, identify = FileOptions().overridden_by(parameters), partial(row_digests, person=table.person)
-            read(parameters["data"], columns, options, lambda _: None, identify=identify, others=names)
-            break
+            rows = read(parameters["data"], columns, options, lambda _: None, identify=identify, others=names)
+            return found or _of_expressions(rows, table, analyses, clips=clips)
         except TableError as error:
             subject = "the table" if error.column is None else f"column '{error.column}'"
             found.append((f"{subject} is missing, or is not as the study declares it", str(error)))
@@ -41,10 +48,25 @@ def problems(table: TableSpec, parameters: Mapping[str, str], *, clips: bool) ->
     return found
 
 
+def _of_expressions(
+    rows: Rows, table: TableSpec, analyses: Sequence[AnalysisSpec], *, clips: bool
+) -> list[tuple[str, str]]:
+    try:
+        derivation = Derivation(rows, recipe_of(table), clips=clips)
+        if analyses:
+            derivation.within(analyses, table)
+        else:
+            derivation.require_rows()
+            derivation.table([column.name for column in table.columns])
+    except TableError as error:
+        return [("the study's expressions cannot be applied to the table", str(error))]
+    return []
+
+
 def main() -> None:
     question = json.load(sys.stdin)
-    table = recipe_of(read_table(question["table"])).table
-    json.dump(problems(table, question["parameters"], clips=question["clips"]), sys.stdout)
+    table, analyses = read_table(question["table"]), read_analyses(question["analyses"])
+    json.dump(problems(table, question["parameters"], clips=question["clips"], analyses=analyses), sys.stdout)
 
 
 if __name__ == "__main__":

@@ -151,15 +151,14 @@ class TableAccess:
         from metisfl.sites.row_sets import TABLE, UsedRows
         from metisfl.spec.derived import recipe_of
         from metisfl_learner.tables.derivation import Derivation
-        from metisfl_learner.tables.errors import TableError
 
         if (recipe := recipe_of(spec)).is_plain:
             return rows if self.group is None else self.group.part_of(rows), []
         assert rows.digests is not None
         contents, rows = rows.digests[0], replace(rows, digests=rows.digests[-1])
         whole, names = Derivation(rows, recipe, clips=self.clips), [column.name for column in spec.columns]
-        if not (kept := whole.selection.kept).any():
-            raise TableError(f"{rows.name}: no row meets spec.where, so this site cannot take part")
+        whole.require_rows()
+        kept = whole.selection.kept
         if recipe.has_expressions:
             persons = None if spec.person is None else rows.digests
             conditions = {TABLE: whole.conditions(names, kept)}

@@ -47,13 +47,9 @@ class _Selection:
     """The rows of a split that the analyses of a study get."""
 
     def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
-        self._derivation = derivation = Derivation(split.rows, recipe := recipe_of(table))
+        self._derivation = derivation = Derivation(split.rows, recipe_of(table))
         evaluation, study = derivation.evaluation, derivation.selection
-        wheres = dict.fromkeys(each.where for each in entries)
-        self._within = {where: evaluation.select(recipe.criteria_of(where), study.kept) for where in wheres}
-        for each in entries:
-            derivation.check(self._within[each.where].trace)
-            derivation.check(evaluation.trace(each.reads(table), self._within[each.where].kept))
+        self._within = derivation.within(entries, table)
         persons = None if table.person is None else split.names
         self.excluded = [n for each in (study, *self._within.values()) for n in flow.counts(each.excluded, persons)]
         self.kept = study.kept.copy()

@@ -9,8 +9,10 @@ import numpy as np
 import pyarrow as pa
 
 from metisfl.sites.row_sets import RowSet
+from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import Recipe
-from metisfl.tables.evaluation import Evaluation, Mask, Trace
+from metisfl.spec.table import TableSpec
+from metisfl.tables.evaluation import Evaluation, Mask, Selection, Trace
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.reading import Rows
 
@@ -39,6 +41,20 @@ class Derivation:
                 )
                 error.shared = f"in some row, {node.text} {why}; exclude such rows with where, or use if-else"
                 raise error
+
+    def require_rows(self) -> None:
+        """For statistics, training and validation. To an analysis, a site without rows adds zeros."""
+        if not self.selection.kept.any():
+            raise TableError(f"{self._rows.name}: no row meets spec.where, so this site cannot take part")
+
+    def within(self, analyses: Sequence[AnalysisSpec], table: TableSpec) -> dict[str | None, Selection]:
+        """The selected rows that also meet each `where` of these analyses."""
+        evaluation, wheres = self.evaluation, dict.fromkeys(each.where for each in analyses)
+        found = {each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres}
+        for each in analyses:
+            self.check(found[each.where].trace)
+            self.check(evaluation.trace(each.reads(table), found[each.where].kept))
+        return found
 
     def table(self, names: Sequence[str]) -> Rows:
         """The selected rows with these columns."""

@@ -161,6 +161,41 @@ def test_learners_accept_the_invented_rows_of_any_table(seed, tmp_path):
     assert set(mock.invented(mocked.spec, seed)["ill"]) == {0, 1}
 
 
+def test_invented_rows_fit_the_expressions(tmp_path):
+    dates = [{"name": name, "type": "Date"} for name in ("entered", "seen")]
+    values = {"days": "seen - entered", "event": "recurred or died", "dose": "log(age - 20)", "third": "grade == 3"}
+    real = federation(
+        learner=STUDY["learner"],
+        table={"columns": [*dates, *({"name": name} for name in ("age", "recurred", "died", "grade"))]},
+        derived=[{"name": name, "value": value} for name, value in values.items()],
+        analyses=[{"name": "cox", "type": "Cox", "time": "days", "event": "event", "terms": ["dose", "third"]}],
+    )
+    mock.write_tables(mocked := mock.mocked(real, tmp_path), tmp_path)
+    spec, rows = mocked.spec, mock.invented(mocked.spec, 0)
+    assert problems(spec.derived_table, spec.learner_groups[0].parameters, clips=False, analyses=spec.analyses) == []
+    assert len(rows["age"]) >= 600
+    assert all(entered < seen for entered, seen in zip(rows["entered"], rows["seen"], strict=True))
+    assert rows["grade"].count(3) > 30
+
+
+@pytest.mark.parametrize(
+    ("fields", "detail"),
+    [
+        ({}, "row 2: log(age - 37.125) is not a finite number"),
+        ({"where": "age > 500"}, "no row meets spec.where"),
+        ({"where": "age > 50"}, None),
+        ({"analyses": [{"name": "all", "type": "Table"}]}, "row 2: log(age - 37.125) is not a finite number"),
+        ({"analyses": [{"name": "older", "type": "Table", "where": "age > 50"}]}, None),
+    ],
+)
+def test_a_steward_learns_before_approval_that_an_expression_fails(tmp_path, fields, detail):
+    learner = {} if "analyses" in fields else {"entrypoint": "a:B"}
+    derived = [{"name": "it", "value": "log(age - 37.125)"}]
+    spec = federation(learner=learner, table=STUDY["table"], derived=derived, **fields).spec
+    found = problems(spec.derived_table, write_table(tmp_path / "table.csv"), clips=False, analyses=spec.analyses or ())
+    assert [detail in each for _, each in found] == ([True] if detail else [])
+
+
 def test_a_mock_run_reaches_no_site_and_no_place_for_real_results(tmp_path):
     real = federation(
         **STUDY, output={"url": "s3://real/results"}, privacy={"secureAggregation": {"minContributors": 3}}

@@ -5,6 +5,8 @@ from __future__ import annotations
 import csv
 import io
 import os
+from collections.abc import Iterator
+from itertools import compress
 from pathlib import Path
 from statistics import NormalDist
 from typing import Any
@@ -17,14 +19,21 @@ from metisfl.api.warnings import WarningReason
 from metisfl.host.files import write_text
 from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl.spec.analyses import Family
+from metisfl.spec.derived import Recipe
+from metisfl.spec.expressions import Kind, Node
 from metisfl.spec.federation import MAX_NAME_LENGTH, MOCK_ANNOTATION
-from metisfl.spec.table import ColumnSpec
+from metisfl.spec.table import ColumnSpec, ColumnType
+from metisfl.tables.evaluation import Evaluation
 
 NOTICE = "this is a mock run on invented rows; its results say nothing about any real data"
 PREFIX = "mock-"
 
 _TABLES = "mock-data"
 _FEWEST_ROWS, _MOST_ROWS = 600, 20_000
+_SPARE = 4
+"""With expressions, so many times more rows are drawn, because some are not valid and others are excluded."""
+
+_FIRST_DATE, _DAYS = np.datetime64("2000-01-01"), 10_000
 _SHARED = 0.5
 """The weight of one hidden value of each row in all of its columns, so that models have something to learn."""
 
@@ -74,32 +83,80 @@ def write_tables(federation: Federation, root: Path) -> None:
 
 def invented(spec: FederationSpec, seed: int) -> dict[str, list[Any]]:
     """The columns of one site. Each value of a category is about equally frequent."""
-    table, chance = spec.table, np.random.default_rng(seed)
-    assert table is not None
-    widths = [len(column.values or [0]) for column in table.columns]
+    recipe, chance = spec.recipe, np.random.default_rng(seed)
+    assert recipe is not None
+    table, widths = recipe.table, [len(column.values or [0]) for column in recipe.columns.values()]
     rows = min(_MOST_ROWS, max(_FEWEST_ROWS, 20 * sum(widths), 8 * table.min_count * max(widths)))
-    hidden, kinds, columns = chance.normal(size=rows), _kinds(spec), {}
+    criteria = [*recipe.criteria, *(part for each in spec.analyses or () for part in recipe.criteria_of(each.where))]
+    nodes = [node for each in (*recipe.formulas.values(), *criteria) for node in each.walk()]
+    rows *= _SPARE if nodes else 1
+    hidden, kinds, columns = chance.normal(size=rows), _kinds(spec, recipe, nodes), {}
     for column in table.columns:
         normal = _SHARED * hidden + (1 - _SHARED**2) ** 0.5 * chance.normal(size=rows)
         uniform = np.array([NormalDist().cdf(each) for each in normal]).clip(1e-9, 1 - 1e-9)
         columns[column.name] = _values(column, kinds.get(column.name), uniform)
-    return columns | ({table.person: [f"mock-{seed}-{row}" for row in range(rows)]} if table.person else {})
+    valid = _valid(recipe, criteria, kinds, columns)
+    columns |= {table.person: [f"mock-{seed}-{row}" for row in range(rows)]} if table.person else {}
+    return {name: list(compress(values, valid)) for name, values in columns.items()}
 
 
-def _kinds(spec: FederationSpec) -> dict[str | None, str]:
-    """What the study takes numbers for, beyond their declaration."""
-    table, analyses = spec.table, spec.analyses or ()
-    assert table is not None
+def _valid(
+    recipe: Recipe, criteria: list[Node], kinds: dict[str | None, str], columns: dict[str, list[Any]]
+) -> NDArray[np.bool_]:
+    """The rows in which all expressions have a value, and no derived time is negative."""
+    read = {column.name: _as_read(column, columns[column.name]) for column in recipe.table.columns}
+    evaluation = Evaluation(recipe, read, len(next(iter(read.values()))))
+    valid = np.ones(evaluation.size, np.bool_)
+    for trace in (evaluation.trace(recipe.formulas, valid), *(evaluation.select([each]).trace for each in criteria)):
+        for rows in trace.faults.values():
+            valid &= ~rows
+    for name in recipe.formulas:
+        if kinds.get(name) == "positive":
+            valid &= ~(evaluation.column(name) <= 0)
+    return valid
+
+
+def _as_read(column: ColumnSpec, values: list[Any]) -> NDArray[Any]:
+    if column.values is not None:
+        indices = {value: index for index, value in enumerate(column.values)}
+        return np.array([indices[each] for each in values], np.int32)
+    return np.array(values, np.float64 if column.is_number else "datetime64[D]").astype(np.float64)
+
+
+def _kinds(spec: FederationSpec, recipe: Recipe, nodes: list[Node]) -> dict[str | None, str]:
+    """What the study takes numbers for, beyond their declaration. `nodes`: all parts of its expressions."""
+    table, analyses = recipe.table, spec.analyses or ()
     durations = [table.event and table.target, *(name for each in analyses for name in (each.time, each.exposure))]
     counts = [each.outcome for each in analyses if each.family is Family.POISSON]
     binary = [table.event, *(each.event for each in analyses)]
     binary += [each.outcome for each in analyses if each.family is Family.BINOMIAL]
+    for node in nodes:
+        sources = [name for each in node.arguments for name in _sources(each)]
+        codes = {*node.constants, *(value for each in node.arguments for value in each.constants)}
+        if node.operation == "truth":
+            binary += sources
+        elif node.operation in ("==", "!=", "in") and codes:
+            (binary if codes <= {0, 1} else counts).extend(sources)
+    for name, formula in reversed(recipe.formulas.items()):
+        for names in (durations, counts, binary):
+            names.extend(_sources(formula) if name in names else ())
     return dict.fromkeys(durations, "positive") | dict.fromkeys(counts, "count") | dict.fromkeys(binary, "binary")
+
+
+def _sources(node: Node) -> Iterator[str]:
+    """The numbers whose values the expression passes on unchanged."""
+    if node.operation == "column" and node.type.kind is Kind.NUMBER:
+        yield node.text
+    elif node.operation in ("if", "min", "max", "same"):
+        for each in node.arguments:
+            yield from _sources(each)
 
 
 def _values(column: ColumnSpec, kind: str | None, uniform: NDArray[np.float64]) -> list[Any]:
     if column.values is not None:
         return [column.values[index] for index in (uniform * len(column.values)).astype(int)]
+    if column.type is ColumnType.DATE:
+        return [str(_FIRST_DATE + days) for days in (uniform * _DAYS).astype(int)]
     if kind == "binary":
         return [int(each > 0.6) for each in uniform]
     width = 10 if kind == "count" else 100
