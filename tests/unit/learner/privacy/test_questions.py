@@ -13,7 +13,7 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
 
-TERMS = Mock(differential_privacy=None, private_statistics=False, analyses="")
+TERMS = Mock(differential_privacy=None, private_statistics=False, analyses="", table="")
 
 
 def gate_of(folder, **policy):
@@ -37,7 +37,7 @@ def collect(gate, terms=TERMS, rows=100):
     "again",
     [
         lambda gate, folder: collect(gate_of(folder, maxStatistics=1)),
-        lambda gate, _: collect(gate, Mock(differential_privacy=None, private_statistics=False, analyses="")),
+        lambda gate, _: collect(gate, Mock(differential_privacy=None, private_statistics=False, analyses="", table="")),
         lambda gate, _: collect(gate, rows=101),
         lambda gate, _: ask(gate, histograms(1)),
         lambda gate, _: ask(gate, Ranges(ranges={"n": [(0, 7)]})),
