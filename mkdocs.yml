@@ -103,6 +103,7 @@ nav:
       - Sites outside of the cluster: operations/sites.md
       - Joining as a site: operations/joining.md
       - Offers: operations/offers.md
+      - Confinement: operations/confinement.md
       - Preparing a study for sites: operations/preparing.md
       - Deciding on studies: operations/stewards.md
       - A coordinator on one machine: operations/coordinator.md

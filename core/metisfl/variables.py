@@ -245,6 +245,15 @@ class LearnerVariable(Variable):
         "directory with the [records](../privacy/ledger.md#the-record-of-a-data-set) of the site's data sets",
         "`metisfl/budgets` in `XDG_STATE_HOME` or `~/.local/state`; in a pod, `budgets` in `METISFL_STATE_DIR`",
     )
+    CONFINEMENT = (
+        "METISFL_CONFINEMENT",
+        "how the learner is [confined](../operations/confinement.md), in words. `metisfl join --confine` sets this",
+    )
+    RELAY = "METISFL_RELAY", "Unix socket that leads to the controller. `metisfl join --confine` sets this"
+    RECORD_KEEPER = (
+        "METISFL_RECORD_KEEPER",
+        "Unix socket through which the data set's record is read and added to. `metisfl join --confine` sets this",
+    )
     GROUP_MEMBER = (
         "METISFL_GROUP_MEMBER",
         "`true`: the learner is behind its site's aggregator, and enforces only the policy's table, minBatchSize and "

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from metisfl import logs
+from metisfl.confinement.advice import add_advice, with_advice
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
@@ -36,6 +37,7 @@ def main() -> int:
         _write_termination_log(SettingsReader(os.environ).path(LearnerVariable.TERMINATION_LOG), str(error))
         return ExitCode.SETTINGS
     logs.configure(settings.log_format, settings.log_level)
+    logging.getLogger().handlers[0].addFilter(add_advice)
     keep_chunk_memory(one_arena=False)
     worker = Worker()
     code = _run(settings, worker)
@@ -79,7 +81,7 @@ def _finish_script() -> None:
 def _write_outcome(settings: Settings, outcome: JoinOutcome, message: str) -> None:
     if settings.outcome_file is not None:
         try:
-            write_outcome(settings.outcome_file, outcome, message)
+            write_outcome(settings.outcome_file, outcome, with_advice(message))
         except OSError as error:
             logging.getLogger(__name__).warning("cannot write %s: %s", settings.outcome_file, error)
 

@@ -1,4 +1,4 @@
-"""Starts a site against the scripted controller: a learner in this process, or `metisfl join --aggregate`."""
+"""Starts a site against the scripted controller: a learner in this process, or `metisfl join`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import sys
 from contextlib import chdir, suppress
 from unittest.mock import patch
 
+from metisfl.confinement.gaps import Gap
+from metisfl.confinement.supervisor import Confinement
 from metisfl.encryption.keys import ModelKey
 from metisfl.sites.bundle import BundleSpec, make_bundle, write_bundle
 from metisfl_learner.exits import ExitCode, FatalError
@@ -31,23 +33,23 @@ note("journal.jsonl", "imported", module=__name__)
 """
 
 
-async def run(starts, folder):
-    """The transcript of each start. All files of the site are in `folder`."""
+async def run(starts, folder, *, confined=False):
+    """The transcript of each start. All files of the site are in `folder`. An aggregator is never confined."""
     (folder / "data.csv").write_text(data.as_csv())
     for module in _MODULES:
         (folder / f"{module}.py").write_text(_MODULE)
     (key := ModelKey.new()).write(folder / "model.key")
     with chdir(folder), patch.object(sys, "path", [str(folder), *sys.path]):
-        return [await _run_start(start, folder, key.fingerprint) for start in starts]
+        return [await _run_start(start, folder, key.fingerprint, confined) for start in starts]
 
 
-async def _run_start(start, folder, key_fingerprint):
+async def _run_start(start, folder, key_fingerprint, confined):
     policy = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "SitePolicy", "spec": start.policy}
     (folder / "policy.yaml").write_text(json.dumps(policy))
     files = [folder / "journal.jsonl", folder / start.state_dir / "ledger.jsonl"]
     known = [len(_entries(file)) for file in files]
     async with controller(start.offers, key_fingerprint) as scripted, asyncio.timeout(LIMIT_SECONDS):
-        site = asyncio.create_task((_aggregator if start.members else _learner)(start, folder, scripted.address))
+        site = asyncio.create_task((_join if start.members or confined else _learner)(start, folder, scripted.address))
         finished = asyncio.create_task(scripted.finished.wait())
         try:
             await asyncio.wait([site, finished], return_when=asyncio.FIRST_COMPLETED)
@@ -88,13 +90,12 @@ async def _learner(start, folder, address):
     return ExitCode.FINISHED
 
 
-async def _aggregator(start, folder, address):
+async def _join(start, folder, address):
     bundle = BundleSpec(federation="study", group="site", max_learners=1, endpoint=address, entrypoint=start.entrypoint)
     write_bundle(folder / "bundle.yaml", make_bundle(bundle))
-    options = ["--policy", "policy.yaml", "--state-dir", start.state_dir, "--aggregate", str(start.members)]
+    options = ["--policy", "policy.yaml", "--state-dir", start.state_dir]
     options += [f"-p{name}={value}" for name, value in (_OWN_PARAMETERS | start.parameters).items()]
-    if "table" in start.offers[0].terms:
-        options.append("--divide-rows")
+    options += _as_aggregator(start) if start.members else _confined(start, folder)
     environment = {"METISFL_BUDGET_DIR": str(folder / "records")}
     process = metisfl(folder, "join", "join", "bundle.yaml", *options, environment=environment)
     try:
@@ -103,6 +104,17 @@ async def _aggregator(start, folder, address):
         return process.exit_status
     finally:
         process.kill()
+
+
+def _as_aggregator(start):
+    return ["--aggregate", str(start.members), *["--divide-rows"] * ("table" in start.offers[0].terms)]
+
+
+def _confined(start, folder):
+    (journal := folder / "journal.jsonl").touch()
+    confinement = Confinement(writable=[journal], accepted_gaps=list(Gap))
+    (folder / "confinement.json").write_text(confinement.model_dump_json(by_alias=True))
+    return ["--confinement=confinement.json", *["--key=model.key"] * start.has_key]
 
 
 def _entries(file):

@@ -45,13 +45,13 @@ NOT_DRAWN = {
 }
 
 
-async def check_seeds(seeds, folder, draw=draw):
+async def check_seeds(seeds, folder, draw=draw, *, confined=False):
     """Returns the fields whose limits were reached, and the transcripts of each seed."""
     reached, stories = set(), []
     for seed in seeds:
         (site := folder / str(seed)).mkdir()
         try:
-            stories.append(await run(draw(seed), site))
+            stories.append(await run(draw(seed), site, confined=confined))
             reached |= oracle.check(stories[-1])
         except Exception as error:
             error.add_note(f"seed {seed}; the site's files are in {site}")
@@ -121,6 +121,19 @@ async def test_promises_hold_for_more_seeds(tmp_path, seeds):
 @pytest.mark.timeout(1200)
 async def test_promises_hold_for_more_analyses(tmp_path):
     await check_seeds(range(1100, 1142), tmp_path, draw_analyses)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize(
+    ("seeds", "drawn", "limits"), [([6], draw, {"maxTrainings"}), ([2002], draw_row_sets, {"rowSets"})]
+)
+async def test_promises_hold_if_the_record_is_kept_outside_a_confined_learner(tmp_path, seeds, drawn, limits):
+    reached, stories = await check_seeds(seeds, tmp_path, drawn, confined=True)
+    assert reached >= limits
+    learners = (start for story in stories for start in story if not start.start.members)
+    terms = [entry for start in learners for entry in start.ledger if entry["kind"] == "terms"]
+    assert {entry["confinement"].partition(",")[0] for entry in terms} == {"confined"}
 
 
 def policy_fields(model=PolicySpec, prefix=""):

@@ -114,6 +114,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- $before := (get ($installed.data | default dict) "site.yaml" | fromYaml).spec | default dict -}}
 {{- $spec := (.Values.site).spec | default dict -}}
 {{- $lost := ternary " site.spec.launcher" "" (and (not (empty $before.launcher)) (empty $spec.launcher)) -}}
+{{- if and (eq (toString $before.confinement) "Required") (empty $spec.confinement) -}}
+{{- $lost = print $lost " site.spec.confinement" -}}
+{{- end -}}
 {{- range $name, $old := $before.datasets -}}
 {{- $path := printf "site.spec.datasets.%s" $name -}}
 {{- $new := get ($spec.datasets | default dict) $name | default dict -}}

@@ -13,11 +13,13 @@ import click
 
 from metisfl.cli.key import key_option
 from metisfl.cli.parameters import parameters_option
+from metisfl.confinement.gaps import ConfinementError, Gap
 from metisfl.host.proxies import ignored_by_grpc
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from metisfl.confinement.supervisor import Confinement, Inside
     from metisfl.sites.bundle import Bundle
     from metisfl.sites.environment import Site
     from metisfl.sites.policy import PolicySpec
@@ -127,6 +129,30 @@ SITES = Path("metisfl-sites")
     type=click.Path(path_type=Path),
     help="The public identity keys of all learners, one per line, as in the .pub files of ssh-keygen.",
 )
+@click.option(
+    "--confine",
+    is_flag=True,
+    help="Let the learner read only the system, the installation, the current folder and the parameter data, write "
+    "only its state folder, and connect only to its controller.",
+)
+@click.option(
+    "--readable",
+    metavar="PATH",
+    multiple=True,
+    type=click.Path(path_type=Path, exists=True),
+    help="With --confine: a further file or folder that the learner may read.",
+)
+@click.option(
+    "--accept-gap",
+    "accepted_gaps",
+    metavar="NAME",
+    multiple=True,
+    type=click.Choice([gap.value for gap in Gap]),
+    help="With --confine: start although this machine cannot enforce this part of the confinement.",
+)
+@click.option(
+    "--confinement", type=click.Path(path_type=Path), hidden=True, help="The file in which a site's service sets these."
+)
 @key_option("The model key, for federations whose models are encrypted. The learner then sends no update without it.")
 def join(
     file: Path,
@@ -149,6 +175,10 @@ def join(
     no_sums: bool,
     identity: Path | None,
     peers: Path | None,
+    confine: bool,
+    readable: tuple[Path, ...],
+    accepted_gaps: tuple[str, ...],
+    confinement: Path | None,
     key_file: Path | None,
 ) -> None:
     """Run a learner on this machine that takes part in a federation until the federation ends.
@@ -176,6 +206,7 @@ def join(
       metisfl join bundle.yaml --entrypoint my_learner:MyLearner -p data=/data/train.parquet
       metisfl join bundle.yaml --policy site.yaml --output results
       metisfl join bundle.yaml -- torchrun --standalone --nproc-per-node 4 train.py
+      metisfl join bundle.yaml --confine -p data=/data/train.parquet
       metisfl join bundle.yaml --key model.key
       metisfl join bundle.yaml --aggregate 4
       metisfl join bundle.yaml --aggregate 1 --others 19 --listen 10.0.0.5:50051
@@ -194,6 +225,10 @@ def join(
     _check_aggregator(aggregate, others, listen)
     if divide_rows and aggregate is None:
         raise click.UsageError("--divide-rows requires --aggregate")
+    if (readable or accepted_gaps) and not confine:
+        raise click.UsageError("--readable and --accept-gap require --confine")
+    if confine and aggregate is not None:
+        raise click.UsageError("--confine cannot be combined with --aggregate: an aggregator listens for its learners")
     try:
         bundle = read_bundle(file)
     except BundleError as error:
@@ -211,20 +246,25 @@ def join(
     _warn_of_others(file, bundle)
     if warning := ignored_by_grpc(bundle.spec.endpoint, os.environ):
         click.echo(warning, err=True)
+    state_dir = (state_dir or SITES / _folder(bundle, ordinal)).absolute()
+    of_record = {} if rules is None else _prepare_record(rules, state_dir)
+    inside = None
+    if confine or confinement:
+        given = _confinement(confinement, parameters, readable, accepted_gaps, [policy, identity, peers, key_file])
+        parameters = {**given.parameters, **parameters}
+        inside = _confine(given, bundle, state_dir, rules, output, is_script=bool(command))
     site = Site(
         entrypoint=entrypoint,
         parameters=parameters,
-        state_dir=(state_dir or SITES / _folder(bundle, ordinal)).absolute(),
+        state_dir=state_dir,
         ordinal=ordinal,
         patience=patience,
         import_path=Path.cwd(),
     )
     try:
-        variables = environment(bundle, site, os.environ)
+        variables = environment(bundle, site, os.environ) | of_record
     except SiteError as error:
         raise click.ClickException(str(error)) from error
-    if rules is not None:
-        variables |= _prepare_record(rules, site.state_dir)
     if policy is not None:
         variables[LearnerVariable.POLICY] = str(policy.absolute())
     if command:
@@ -251,8 +291,62 @@ def join(
         variables[LearnerVariable.DECLINE] = "true"
     elif aggregate is not None:
         sys.exit(_aggregate(site, aggregate, others or 0, listen, variables))
+    if inside is not None:
+        variables = inside.variables(variables)
     # The learner replaces this process, so signals, output and exit status are its own.
     os.execve(sys.executable, [sys.executable, "-P", "-m", "metisfl_learner"], variables)
+
+
+def _confinement(
+    file: Path | None,
+    parameters: Mapping[str, str],
+    readable: tuple[Path, ...],
+    accepted_gaps: tuple[str, ...],
+    keys: list[Path | None],
+) -> Confinement:
+    """`file`: from a site's service. `keys`: the files of other options, which the learner reads."""
+    from metisfl.confinement.supervisor import Confinement
+    from metisfl.variables import LearnerVariable
+
+    given = Confinement() if file is None else Confinement.model_validate_json(file.read_bytes())
+    inherited = (LearnerVariable.IDENTITY, LearnerVariable.PEERS, LearnerVariable.MODEL_KEY_FILE)
+    files = [*keys, parameters.get("data"), *map(os.environ.get, inherited)]
+    log = os.environ.get(LearnerVariable.TERMINATION_LOG)
+    return Confinement(
+        readable=[*given.readable, Path.cwd(), *(Path(each).absolute() for each in (*readable, *files) if each)],
+        writable=[*given.writable, *([Path(log)] if log and Path(log).is_file() else [])],
+        hidden=[*given.hidden, *([SITES.absolute()] if file is None else [])],
+        accepted_gaps=[*given.accepted_gaps, *map(Gap, accepted_gaps)],
+        parameters=given.parameters,
+    )
+
+
+def _confine(
+    given: Confinement,
+    bundle: Bundle,
+    state_dir: Path,
+    rules: PolicySpec | None,
+    output: Path | None,
+    *,
+    is_script: bool,
+) -> Inside:
+    """Returns in the confined process."""
+    from metisfl.confinement.supervisor import confine
+    from metisfl.sites.record import Record, records_folder
+    from metisfl.variables import LearnerVariable
+
+    if rules is None and os.environ.get(LearnerVariable.POLICY):
+        raise click.UsageError(f"with --confine, give the policy with --policy instead of {LearnerVariable.POLICY}")
+    record = None
+    if (folder := records_folder(os.environ, state_dir)) is not None:
+        given = given.model_copy(update={"hidden": [*given.hidden, folder]})
+        record = None if rules is None else Record(folder, rules.dataset)
+    try:
+        return confine(
+            given, bundle.spec.endpoint, state_dir, record, output and output.absolute(), is_script=is_script
+        )
+    except (ConfinementError, OSError) as error:
+        raise click.UsageError(str(error)) from error
 
 
 def _read_policy(file: Path) -> PolicySpec:

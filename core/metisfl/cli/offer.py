@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -222,6 +223,7 @@ def _source(study: str, endpoint: str | None, namespace: str | None, kube_contex
 def _list(source: Source, code: Code) -> None:
     from metisfl.offers.code import files_of
     from metisfl.offers.summary import escaped
+    from metisfl.sites.study_terms import Script
     from metisfl.submission.files import Reason
     from metisfl.submission.records import looks_like_records
 
@@ -234,6 +236,9 @@ def _list(source: Source, code: Code) -> None:
     if records := [name for name, content in files.items() if looks_like_records(name, content)]:
         click.echo(f"warning: every site can read these files, which look like records: {', '.join(records)}", err=True)
     spec = source.federation.spec
+    if (script := Script.of(spec.learner.command or ())) is not None:
+        click.echo(escaped(f"script: {shlex.join([script.file, *script.arguments])}; each site uses its own launcher"))
+        return
     for entrypoint in spec.custom_analyses if spec.analyses else [spec.learner.entrypoint]:
         if not code.has_entrypoint(entrypoint):
             click.echo(

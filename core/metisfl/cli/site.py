@@ -24,7 +24,7 @@ def site() -> None:
 
     \b
     Examples:
-      metisfl site init --name hospital-a --inbox https://example.org/inbox --coordinator consortium.pub
+      metisfl site init --name hospital-a --inbox https://example.org/inbox --coordinator consortium.pub --confine
       metisfl site serve
       metisfl site show study-2
       metisfl site approve study-2 4f1c09aa
@@ -81,9 +81,21 @@ _by_option = click.option("--by", metavar="NAME", default="", help="Who has deci
     type=click.Path(path_type=Path, dir_okay=False),
     help="A SitePolicy, which is copied for each of these data sets.",
 )
+@click.option(
+    "--confine",
+    is_flag=True,
+    help="Let each study reach only its data set and its controller. What this machine cannot enforce is explained, "
+    "and written to site.yaml as accepted gaps.",
+)
 @_in_folder
 def init(
-    folder: SiteFolder, name: str, inbox: str, coordinator: Path, datasets: tuple[str, ...], policy: Path | None
+    folder: SiteFolder,
+    name: str,
+    inbox: str,
+    coordinator: Path,
+    datasets: tuple[str, ...],
+    policy: Path | None,
+    confine: bool,
 ) -> None:
     """Write site.yaml, the site's key, and NAME.pub, which the coordinator needs.
 
@@ -91,8 +103,9 @@ def init(
     """
     from pydantic import ValidationError
 
+    from metisfl.confinement.gaps import Gap, in_order
     from metisfl.host.files import TextError, read_text, write_private
-    from metisfl.offers import OfferError, keys
+    from metisfl.offers import OfferError, confining, keys
     from metisfl.offers.settings import Site
     from metisfl.sites.policy import PolicySpec, read_policy
     from metisfl.spec import SpecError
@@ -110,6 +123,9 @@ def init(
     named = {key: {"parameters": {"data": path}, "policy": limits} for key, path in map(_dataset, datasets)}
     location = inbox if "://" in inbox else str(Path(inbox).absolute())
     spec = {"inbox": location, "coordinator": line, "approval": "EachStudy", "maxRunning": 2, "datasets": named}
+    gaps = in_order(confining.gaps() - {Gap.SCRIPT_NETWORK}) if confine else []
+    if confine:
+        spec |= {"confinement": "Required", "acceptedGaps": gaps}
     document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Site", "metadata": {"name": name}, "spec": spec}
     try:
         settings = Site.model_validate(document)
@@ -123,6 +139,10 @@ def init(
     click.echo(f"{file}: send it to the coordinator; its fingerprint is {fingerprint}")
     trusted = keys.fingerprint(keys.coordinator_key(line))
     click.echo(f"ask the coordinator whether the fingerprint of their key is {trusted}")
+    if confine:
+        click.echo(f"studies are {confining.applied(settings)}" + (", which site.yaml accepts:" if gaps else ""))
+        _print(f"  {gap.explanation}" for gap in gaps)
+    _warn_unless_confined(settings)
 
 
 def _dataset(option: str) -> tuple[str, str]:
@@ -184,7 +204,8 @@ def list_studies(folder: SiteFolder) -> None:
     from metisfl.host.urls import redacted
     from metisfl.offers.studies import labels
 
-    inbox = _fetched(folder).spec.inbox
+    settings = _fetched(folder)
+    inbox = settings.spec.inbox
     (studies, problems), now, served = folder.studies(), datetime.now(UTC), folder.is_served()
     _print(problems, err=True)
     rows, named = [("STUDY", "STATE", "DATA SET", "")], labels(studies)
@@ -193,6 +214,7 @@ def list_studies(folder: SiteFolder) -> None:
         rows.append((named[each.key], state, each.offer.terms.dataset, remark))
     nothing = f"no study has been offered in {redacted(inbox)}; if you expect one, check that address"
     _print(in_columns(rows) if studies else [nothing])
+    _warn_unless_confined(settings)
     _warn_unless_served(folder)
 
 
@@ -365,6 +387,13 @@ def _fetched(folder: SiteFolder) -> Site:
     settings = folder.settings()
     _print(folder.fetch(settings, set()), err=True)
     return settings
+
+
+def _warn_unless_confined(settings: Site) -> None:
+    from metisfl.offers.confining import ADVICE
+
+    if not settings.spec.confines:
+        click.echo(f"warning: {ADVICE}", err=True)
 
 
 def _warn_unless_served(folder: SiteFolder) -> None:

@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
 
+_OF_GRPC = ("grpc_proxy", "https_proxy", "http_proxy")
+
 
 def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str]) -> str | None:
     """The URL of the proxy for a server, or None for a direct connection.
@@ -19,10 +21,18 @@ def proxy_for(scheme: str, host: str, port: int, environment: Mapping[str, str])
     return proxy if "://" in proxy else f"http://{proxy}"
 
 
+def proxy_of_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
+    """The URL of the proxy through which gRPC would reach `endpoint` (host:port), or None."""
+    host, _, port = endpoint.rpartition(":")
+    proxy = next((environment[name] for name in _OF_GRPC if name in environment), "")
+    exceptions = environment.get("no_grpc_proxy", environment.get("no_proxy", ""))
+    return proxy_for("https", host, int(port), {"https_proxy": proxy, "no_proxy": exceptions})
+
+
 def ignored_by_grpc(endpoint: str, environment: Mapping[str, str]) -> str | None:
     """A warning if other programs would reach `endpoint` (host:port) through a proxy that gRPC does not know of."""
     host, _, port = endpoint.rpartition(":")
-    if environment.keys() & {"grpc_proxy", "https_proxy", "http_proxy"}:
+    if environment.keys() & set(_OF_GRPC):
         return None
     if proxy_for("https", host, int(port), environment) is None:
         return None

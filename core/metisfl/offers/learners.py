@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import shutil
 import signal
 import sys
 import time
@@ -16,7 +17,7 @@ from metisfl.exits import LearnerExit
 from metisfl.host.files import write_private, write_text
 from metisfl.local.processes.group import Launch, ProcessGroup, last_lines
 from metisfl.local.processes.restarts import signal_name
-from metisfl.offers import OfferError
+from metisfl.offers import OfferError, confining
 from metisfl.offers.code import unpack
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.offer import Offer
@@ -34,6 +35,7 @@ LOG = "learner.log"
 
 _log = logging.getLogger(__name__)
 
+_CONFINEMENT = "confinement.json"
 _GRACE_SECONDS = 20
 _SHOWN_BYTES = 1 << 18
 """How much of a learner's output is copied at once, so that the service stays responsive."""
@@ -55,6 +57,9 @@ class Plan:
     reason: str | None = "Paused"
     """What the controller hears if the learner is stopped without another reason. None: the site declines."""
 
+    confinement: str | None = None
+    """A `Confinement` as JSON."""
+
     @classmethod
     def to_join(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
         """Raises OfferError."""
@@ -62,8 +67,13 @@ class Plan:
         if (dataset := site.spec.datasets.get(terms.dataset)) is None:
             raise OfferError(f"site.yaml has no data set {terms.dataset}")
         parameters = folder.parameters(dataset)
-        options = [f"--entrypoint={terms.entrypoint}", f"--policy={place / 'policy.yaml'}", f"--output={place}"]
-        options += [f"--parameters={name}={value}" for name, value in parameters.items()]
+        options = [f"--policy={place / 'policy.yaml'}", f"--output={place}"]
+        confinement = None
+        if site.spec.confines:
+            confinement = confining.of_study(folder, site, dataset, place).model_dump_json(by_alias=True)
+            options.append(f"--confinement={place / _CONFINEMENT}")
+        else:
+            options += [f"--parameters={name}={value}" for name, value in parameters.items()]
         if terms.scheme.facts.encrypted and dataset.model_key:
             options.append(f"--key={folder.root / dataset.model_key}")
         if terms.scheme.facts.masked and (identity := dataset.identity):
@@ -74,6 +84,10 @@ class Plan:
             "--no-sums": not dataset.share_sums,
         }
         options += [flag for flag, given in flags.items() if given]
+        if terms.script is None:
+            options.append(f"--entrypoint={terms.entrypoint}")
+        else:
+            options += ["--", *_script_launcher(site), f"./{terms.script.file}", *terms.script.arguments]
         paths = {"{study}": str(place), "{records}": str(records(folder)), "{data}": parameters.get("data", "")}
         launcher = site.spec.launcher
         for placeholder, path in paths.items():
@@ -82,18 +96,28 @@ class Plan:
             launcher = [word.replace(placeholder, path) for word in launcher]
         # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
         variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records(folder)}", "PYTHONDONTWRITEBYTECODE=1")
-        return cls((*launcher, *variables, *_join(place), *options), policy_file(site, offer), records(folder))
+        command = (*launcher, *variables, *_join(place), *options)
+        return cls(command, policy_file(site, offer), records(folder), confinement=confinement)
 
     @classmethod
-    def to_tell(cls, folder: SiteFolder, study: Study) -> Plan:
+    def to_tell(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
         declines = study.decision is not None and study.decision.state is State.DECLINED
-        command = (*_join(folder.workplace(study.key)), "--decline")
-        return cls(command, None, records(folder), None if declines else "Left")
+        place, options, confinement = folder.workplace(study.key), ["--decline"], None
+        if site.spec.confines:  # No code runs, but it may have left links in the state directory.
+            confinement = confining.without_data(folder, site).model_dump_json(by_alias=True)
+            options.append(f"--confinement={place / _CONFINEMENT}")
+        return cls((*_join(place), *options), None, records(folder), None if declines else "Left", confinement)
 
 
 def records(folder: SiteFolder) -> Path:
     """The same as for `metisfl join`, so that both share a data set's limits."""
     return records_folder(os.environ, None) or folder.root / "budgets"
+
+
+def _script_launcher(site: Site) -> list[str]:
+    """A program of the service's own installation comes first, because a service has no activated environment."""
+    program, *arguments = site.spec.script_launcher
+    return [shutil.which(program, path=Path(sys.executable).parent) or program, *arguments]
 
 
 def _join(place: Path) -> tuple[str, ...]:
@@ -124,6 +148,11 @@ class Learner:
         self._deadline: float | None = None
         self._prepare(place, offer)
         environment = {name: value for name, value in os.environ.items() if name != LearnerVariable.PARK_AFTER_STOP}
+        if plan.confinement is not None and (folders := environment.get("PYTHONPATH")):
+            # An empty or relative entry would let the study's files run before the confinement begins.
+            environment["PYTHONPATH"] = os.pathsep.join(
+                str(Path(each).absolute()) for each in folders.split(os.pathsep)
+            )
         directory = None if plan.policy is None else place / "code"
         with ExitStack() as stack:
             # In a pod, people look for the output in `kubectl logs`.
@@ -149,6 +178,8 @@ class Learner:
             self.plan.records.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_private(place / "policy.yaml", yaml_text(json.loads(self.plan.policy)).encode())
             unpack(offer.files, place / "code")
+        if self.plan.confinement is not None:
+            write_private(place / _CONFINEMENT, self.plan.confinement.encode())
 
     @property
     def is_stopping(self) -> bool:

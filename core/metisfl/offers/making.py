@@ -19,7 +19,7 @@ from metisfl.offers.keys import SiteCard
 from metisfl.offers.offer import Offer, study_id
 from metisfl.offers.statement import statement_of
 from metisfl.sites.bundle import Bundle, read_bundle
-from metisfl.sites.study_terms import StudyTerms
+from metisfl.sites.study_terms import Script, StudyTerms
 from metisfl.spec import Federation, load_federation, parse_federation
 from metisfl.submission.files import Reason
 from metisfl.submission.objects import MAX_BYTES, archive_of, zipped
@@ -128,6 +128,8 @@ class Code:
         if records:
             files = {name: content for name, content in files.items() if name not in records}
             archive, left_out = zipped(files), {**left_out, **dict.fromkeys(records, Reason.RECORDS)}
+        if (script := Script.of(spec.learner.command or ())) is not None and script.file not in files:
+            raise OfferError(f"the script {script.file} is not among the offered files; see --code and --include")
         module = source.federation.spec.learner.entrypoint.partition(":")[0].replace(".", "/")
         for name in (f"{module}.py", f"{module}/__init__.py"):
             if name in left_out and name not in files:
@@ -144,9 +146,10 @@ class Code:
 def check_can_be_offered(federation: Federation) -> None:
     """Raises OfferError."""
     spec = federation.spec
-    if "command" in spec.learner.model_fields_set:
+    if spec.learner.command and Script.of(spec.learner.command) is None:
         raise OfferError(
-            "a study with spec.learner.command cannot be offered; sites run a class, or use `metisfl join`"
+            "this spec.learner.command cannot be offered; it must be a launcher, a Python file and its arguments, as "
+            "in [python, train.py], without variables or a shell. Each site uses its own launcher"
         )
     if spec.learner.dataset is None:
         raise OfferError("set spec.learner.dataset to the name that the sites have for their data")

@@ -25,6 +25,7 @@ from pydantic import AwareDatetime, ConfigDict, Field, StringConstraints, Valida
 from metisfl.offers import OfferError
 from metisfl.offers.code import files_of
 from metisfl.offers.statement import Statement
+from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.bundle import Bundle
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.fields import GroupName, SpecModel
@@ -124,7 +125,9 @@ class Offer(SpecModel):
         _check_date(self.issued, now)
         if spec.tls is None:
             raise OfferError("its federation does not use TLS, so anyone could act as its controller")
-        files_of(self.archive)
+        files, script = files_of(self.archive), self.terms.script
+        if script is not None and (script.file not in files or self.terms.entrypoint != SCRIPT):
+            raise OfferError("its script is not one of its files, or it also names a class")
 
 
 def _digest(content: object) -> str:

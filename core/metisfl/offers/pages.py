@@ -71,6 +71,10 @@ _TRUST = (
     "This holds only if the study's program does what it says. An approved program can read whatever its account on "
     "this computer can read, and can open connections of its own."
 )
+_TRUST_IF_CONFINED = (
+    "This holds only if the study's program does what it says. An approved program is confined, but it can read its "
+    "data set and could send records to the coordinator. The details below name any gaps of the confinement."
+)
 _DIGEST = (
     "A digest is a fingerprint of the program, the terms and the stated purpose. If one of these changes, so does it."
 )
@@ -105,7 +109,7 @@ def study_page(reading: Reading, now: datetime) -> str:
         _facts([("Task", _task(terms)), ("Data", _data(terms)), ("Program", _program(offer))]),
         _tag("h2", "What would leave this site"),
         _list(_leaving(terms, shares_errors=reading.dataset.share_errors)),
-        _tag("p", _TRUST),
+        _tag("p", _TRUST_IF_CONFINED if reading.site.spec.confines else _TRUST),
         _tag("h2", "What speaks against it"),
         _list(problems) if problems else _tag("p", "No conflict with this site's rules, data or software was found."),
         _tag("h2", "Decisions about this name or this program"),
@@ -114,6 +118,7 @@ def study_page(reading: Reading, now: datetime) -> str:
         _facts([*_rows(asked), ("digest", offer.digest)]),
         _tag("h3", "What is sent"),
         _facts(_rows(summary.leaving(terms, reading.dataset))),
+        _tag("p", " ".join(reading.rights)),
         _tag("p", _tag("small", _DIGEST)),
     )
 

@@ -8,18 +8,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from metisfl.offers import OfferError, review, summary
+from metisfl.confinement.gaps import NOT_CONFINED
+from metisfl.offers import OfferError, confining, review, summary
 from metisfl.offers.accounts import decision_line
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.journal import DECISIONS, Entry
 from metisfl.offers.offer import Offer
 from metisfl.offers.settings import Dataset, Site
 from metisfl.offers.studies import UNDER_WAY, State, Study, labels
-
-_RIGHTS = (
-    "Approved code has the rights of the learner's process. It can read what that can read, open connections, and",
-    "bypass the policy and the ledger. The list above holds only for code that does none of this.",
-)
 
 
 @dataclass(frozen=True)
@@ -39,6 +35,7 @@ class Reading:
     lacking: list[review.Lack]
     packages: list[str]
     similar_rows: list[str]
+    rights: list[str]
 
     @classmethod
     def of(cls, folder: SiteFolder, site: Site, study: Study) -> Reading:
@@ -65,6 +62,7 @@ class Reading:
             lacking=review.lacking_data(folder, site, offer),
             packages=review.missing_packages(offer),
             similar_rows=review.similar_rows(folder, site, offer),
+            rights=[*confining.rights(site, offer.terms), *_applied(study)],
         )
 
     def lines(self, folder: SiteFolder, *, whole: bool) -> Iterator[str]:
@@ -95,7 +93,7 @@ class Reading:
             yield f"{title}:{'' if lines else ' none'}"
             yield from (f"  {line}" for line in lines)
         yield ""
-        yield from _RIGHTS
+        yield from self.rights
         if self.can_approve:
             how = (
                 "It cannot be approved while it conflicts with the policy. Afterwards"
@@ -106,3 +104,8 @@ class Reading:
             yield f"{how}: metisfl site approve {self.label} {offer.short_digest}{where}"
         else:
             yield f"Digest: {offer.short_digest}; id: {self.study.id}; files: {folder.workplace(self.study.key)}"
+
+
+def _applied(study: Study) -> Iterator[str]:
+    if study.has_started and study.progress is not None:
+        yield f"This study has run {'; and '.join(study.progress.confinements or [NOT_CONFINED])}."

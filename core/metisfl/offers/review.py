@@ -159,6 +159,7 @@ def is_known(offer: Offer, approved: Sequence[Offer]) -> bool:
         return (
             terms.dataset,
             terms.entrypoint,
+            terms.script,
             of.files,
             terms.analyses,
             terms.analyses and terms.table,

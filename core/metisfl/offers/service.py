@@ -13,10 +13,12 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from metisfl.backoff import Backoff
-from metisfl.offers import OfferError, journal, limits, notices, review, weakening
+from metisfl.confinement.gaps import NOT_CONFINED, Gap
+from metisfl.confinement.supervisor import NO_RANKS
+from metisfl.offers import OfferError, confining, journal, limits, notices, review, weakening
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.learners import Ending, Learner, Plan
-from metisfl.offers.settings import ApprovalMode
+from metisfl.offers.settings import ApprovalMode, Site
 from metisfl.offers.studies import REJECTED, Decider, Progress, State, Study, Work
 from metisfl.offers.summary import escaped
 
@@ -49,7 +51,7 @@ class Service:
     def __init__(self, folder: SiteFolder) -> None:
         """Raises OfferError and OSError."""
         self._folder = folder
-        self._site = folder.settings()
+        self._site = _checked(folder.settings())
         self._settings_read = folder.settings_file.stat().st_mtime_ns
         self._studies: dict[str, tuple[object, Study]] = {}
         self._learners: dict[str, _Started] = {}
@@ -117,6 +119,8 @@ class Service:
             self._site, self._settings_read = self._folder.settings(), changed
             self._folder.publish(self._site)
             _log.info("site.yaml has changed")
+            # With a gap that is not accepted, the new settings still apply, so that no learner runs unconfined.
+            _checked(self._site)
 
     def _compare_settings(self) -> None:
         """Tighter settings apply at once, also on a full disk. No learner starts before weaker ones are recorded."""
@@ -181,7 +185,7 @@ class Service:
     def _start(self, study: Study, work: Work) -> None:
         folder, place = self._folder, self._folder.workplace(study.key)
         try:
-            plan = Plan.to_join(folder, self._site, study) if work is Work.LEARN else Plan.to_tell(folder, study)
+            plan = (Plan.to_join if work is Work.LEARN else Plan.to_tell)(folder, self._site, study)
             # In release 0.3.0, a study replaced another one of the same name.
             if study.progress and study.progress.started_uid and not study.has_started:
                 if place.exists():
@@ -190,7 +194,8 @@ class Service:
             if work is Work.LEARN:
                 self._compare_settings()
                 state = State.UNREACHABLE if _is_unreachable(study) else State.RUNNING
-                self._report(study, state, uid=study.offer.terms.federation_uid)
+                applied = confining.applied(self._site, study.offer.terms)
+                self._report(study, state, uid=study.offer.terms.federation_uid, confinement=applied)
             self._save(study.key)
             place.parent.mkdir(mode=0o700, exist_ok=True)
             self._learners[study.key] = _Started(Learner(place, study.offer, plan), study, time.monotonic())
@@ -228,7 +233,9 @@ class Service:
         elif state is not None:
             self._report(study, state)
 
-    def _report(self, study: Study, state: State, message: str = "", *, uid: str | None = None) -> None:
+    def _report(
+        self, study: Study, state: State, message: str = "", *, uid: str | None = None, confinement: str | None = None
+    ) -> None:
         """`_save` writes it. `uid`: the federation whose learner uses the study's folder from now on."""
         assert study.decision is not None
         earlier = self._study(study.key).progress
@@ -240,6 +247,7 @@ class Service:
             started_uid=uid if uid is not None else earlier.started_uid if earlier else "",
             since=earlier.since if earlier and lasts else datetime.now(UTC),
             issued=study.offer.issued,
+            confinements=None if uid == "" else _confinements(earlier, confinement),
         )
         if progress != earlier:
             self._unwritten[study.key] = progress
@@ -319,6 +327,23 @@ class Service:
         if self._said.get(subject) != line:
             self._said[subject] = line
             _log.log(level, "%s", escaped(line))
+
+
+def _checked(site: Site) -> Site:
+    """Raises OfferError if this machine cannot confine studies as the site requires."""
+    confining.check(site)
+    if site.spec.confines:
+        _log.info("studies are %s", confining.applied(site))
+        has_own_launcher = site.spec.script_launcher != ["python"]
+        if has_own_launcher and Gap.SCRIPT_NETWORK in confining.gaps() - {*site.spec.accepted_gaps}:
+            _log.warning("%s in spec.acceptedGaps", NO_RANKS)
+    return site
+
+
+def _confinements(earlier: Progress | None, new: str | None) -> list[str] | None:
+    before = (earlier.confinements or [NOT_CONFINED] * bool(earlier.started_uid)) if earlier else []
+    applied = list(dict.fromkeys([*before, *filter(None, [new])]))
+    return None if applied in ([], [NOT_CONFINED]) else applied
 
 
 def _attempt(study: Study) -> object:

@@ -8,6 +8,7 @@ from typing import Annotated, Literal, TypeVar
 
 from pydantic import AfterValidator, Field, StringConstraints
 
+from metisfl.confinement.gaps import Gap
 from metisfl.offers import OfferError
 from metisfl.offers.keys import SiteName, coordinator_key, public_line
 from metisfl.sites.policy import PolicySpec, read_object
@@ -24,6 +25,11 @@ class ApprovalMode(StrEnum):
     """Code that was approved for a data set may run on it again, on any terms within the policy."""
 
 
+class ConfinementMode(StrEnum):
+    DISABLED = "Disabled"
+    REQUIRED = "Required"
+
+
 class Identity(SpecModel):
     key: _Text
     peers: _Text
@@ -33,6 +39,9 @@ class Dataset(SpecModel):
     """The fields are options of `metisfl join`. Files, and the parameter `data`, are relative to the site's folder."""
 
     parameters: Parameters = {}
+    readable: Annotated[list[_Text], Field(max_length=200)] = []
+    """Files and folders that a confined study may read besides `data`."""
+
     policy: PolicySpec = PolicySpec()
     model_key: _Text | None = None
     """Used in studies whose models are encrypted."""
@@ -53,6 +62,11 @@ class SiteSpec(SpecModel):
     approval: ApprovalMode = ApprovalMode.EACH_STUDY
     max_running: Annotated[int, Field(ge=1, le=100)] = 2
     poll_seconds: Annotated[int, Field(ge=1, le=86_400)] = 30
+    confinement: ConfinementMode = ConfinementMode.DISABLED
+    accepted_gaps: Annotated[list[Gap], Field(max_length=len(Gap))] = []
+    script_launcher: Annotated[list[_Text], Field(min_length=1, max_length=200)] = ["python"]
+    """A command that starts a study's script, whose file and arguments are appended."""
+
     launcher: Annotated[list[_Text], Field(max_length=200)] = []
     """A command that starts each learner. {study}, {records} and {data} are replaced by paths."""
 
@@ -60,6 +74,10 @@ class SiteSpec(SpecModel):
     """A command that gets each event as JSON on its standard input."""
 
     datasets: Annotated[dict[ObjectName, Dataset], Field(max_length=1000)] = {}
+
+    @property
+    def confines(self) -> bool:
+        return self.confinement is ConfinementMode.REQUIRED
 
     def policy(self, dataset: str) -> PolicySpec:
         """The data set's name is that of its record, unless its policy names another."""

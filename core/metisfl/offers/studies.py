@@ -152,6 +152,9 @@ class Progress(SpecModel):
     issued: AwareDatetime | None = None
     """Of the offer with which it was done."""
 
+    confinements: list[str] | None = None
+    """How its learners were confined, each way once. None if none was."""
+
 
 @dataclass(frozen=True)
 class Study:

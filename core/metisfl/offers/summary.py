@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 
 from metisfl.offers.offer import Offer
@@ -49,7 +50,10 @@ def escaped(text: str) -> str:
 def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
     terms = offer.terms
     yield _row("data set", terms.dataset)
-    yield _row("class", terms.entrypoint)
+    if terms.script is None:
+        yield _row("class", terms.entrypoint)
+    else:
+        yield _row("script", f"{shlex.join([terms.script.file, *terms.script.arguments])}, after spec.scriptLauncher")
     for name, value in sorted({**terms.parameters, **own_parameters}.items()):
         yield _row("parameter", f"{name} = {value!r}, set by {'this site' if name in own_parameters else 'the study'}")
     if (table := terms.table) is None:

@@ -69,6 +69,9 @@ RULES: Mapping[str, _IsWeaker] = {
     **dict.fromkeys(("inbox", "maxRunning", "pollSeconds", "parameters", "modelKey", "policy.dataset"), _never),
     **dict.fromkeys(("coordinator", "launcher", "record", "identity.key", "identity.peers"), _was_set),
     "notify": lambda _, new: not new,
+    "confinement": _was("Required"),
+    **dict.fromkeys(("acceptedGaps", "readable"), lambda old, new: old is not None and _adds(old, new)),
+    "scriptLauncher": _never,
     "approval": _was("EachStudy"),
     **dict.fromkeys(("shareErrors", "shareMetrics", "shareSums"), _was(False)),
     **{f"policy.{name}": _was(False) for name in ("showOwnSums", "sendInitialModel", "sendStatistics", "merge")},
@@ -148,6 +151,9 @@ def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
             dataset["policy"]["rowSets"] = "Distinct"  # It can also be the default.
         if data := dataset["parameters"].get("data"):
             dataset["parameters"]["data"] = str((folder.root / data).resolve())
+    if not site.spec.confines:  # Everything is open then, so that requiring confinement with gaps is not weaker.
+        for each, name in ((spec, "acceptedGaps"), *((dataset, "readable") for dataset in datasets.values())):
+            each[name] = None
     # Only whether there are commands matters for `notify`.
     return {"site": spec | {"notify": bool(spec["notify"])}, "datasets": datasets}
 

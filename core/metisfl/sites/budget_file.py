@@ -2,28 +2,23 @@
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import reduce
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import Any, TypeVar
 
 import numpy as np
 
 from metisfl.differential_privacy.accountant import Divergences, as_divergences
-from metisfl.host import files
-from metisfl.host.durability import make_directory
+from metisfl.sites import record_files
 
 FILE = "privacy-budget.json"
 """In a learner's state directory: what it has spent in each federation."""
-
-LOCK_SECONDS = 60.0
 
 T = TypeVar("T")
 
@@ -78,10 +73,7 @@ class BudgetFile:
     path: Path
 
     def read(self) -> list[Account]:
-        def parse(accounts: Any) -> list[Account]:
-            return [Account(**each | {"divergences": as_divergences(each["divergences"])}) for each in accounts]
-
-        return read_checked(self.path, "accounts", parse) or []
+        return read_checked(self.path, "accounts", accounts_of) or []
 
     def save(self, *changed: Account) -> None:
         """Add accounts or replace their earlier states. Call it while the file is `locked`."""
@@ -96,12 +88,15 @@ class BudgetFile:
     def locked(self) -> Iterator[list[Account]]:
         """The accounts, which no other thread or process changes until the block ends."""
         try:
-            make_directory(self.path.parent)
-            with self.path.with_suffix(".lock").open("ab") as lock:
-                _acquire(lock)
+            with record_files.locked(self.path.with_suffix(".lock")):
                 yield self.read()
         except OSError as error:
             raise _unwritable(self.path, error) from error
+
+
+def accounts_of(stored: Any) -> list[Account]:
+    """Raises ValueError, TypeError and KeyError."""
+    return [Account(**each | {"divergences": as_divergences(each["divergences"])}) for each in stored]
 
 
 def _stored(account: Account) -> dict[str, Any]:
@@ -112,10 +107,7 @@ def _stored(account: Account) -> dict[str, Any]:
 def read_checked(path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
     """What `write_checked` has stored; None if there is no file. Raises RecordError."""
     try:
-        stored = json.loads(path.read_bytes())
-        if stored["sha256"] != _digest(stored[name]):
-            raise ValueError("it does not match its checksum")
-        return parse(stored[name])
+        return parse(checked(record_files.read(path), name))
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
@@ -125,12 +117,19 @@ def read_checked(path: Path, name: str, parse: Callable[[Any], T]) -> T | None:
         ) from error
 
 
+def checked(content: bytes, name: str) -> Any:
+    """What is stored in a file of `write_checked`. Raises ValueError, TypeError and KeyError."""
+    stored = json.loads(content)
+    if stored["sha256"] != _digest(stored[name]):
+        raise ValueError("it does not match its checksum")
+    return stored[name]
+
+
 def write_checked(path: Path, name: str, content: Any) -> None:
     """Replace a file as a whole, so that it is complete whenever a process is killed. Only one process may write it at
     a time. Raises RecordError."""
     try:
-        files.remove_left_overs(path)
-        files.write_private(path, json.dumps({name: content, "sha256": _digest(content)}).encode())
+        record_files.write(path, json.dumps({name: content, "sha256": _digest(content)}).encode())
     except OSError as error:
         raise _unwritable(path, error) from error
 
@@ -139,16 +138,6 @@ def _unwritable(path: Path, error: OSError) -> RecordError:
     return RecordError(
         f"what is spent cannot be written to {path}: {error.strerror or error}. Nothing is trained without that"
     )
-
-
-def _acquire(lock: IO[bytes]) -> None:
-    deadline = time.monotonic() + LOCK_SECONDS
-    while time.monotonic() < deadline:
-        try:
-            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            time.sleep(0.01)
-    raise TimeoutError(f"another process has locked it for {LOCK_SECONDS:g} s")
 
 
 def _digest(content: Any) -> str:

@@ -36,7 +36,7 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
         case "terms":
             protection = _fields(entry, "encryption", "secureAggregation", "differentialPrivacy")
             terms = _fields(_without_overridden(entry), *_TERMS)
-            return "joined", [*terms, *(protection or ["updates in the clear"])]
+            return "joined", [*terms, *(protection or ["updates in the clear"]), entry.get("confinement", "")]
         case "training":
             return "asked to train", _fields(entry, "round", "epochs", "steps", "batchSize", "learningRate")
         case "evaluating":

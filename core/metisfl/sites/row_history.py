@@ -11,20 +11,20 @@ import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeAlias
 
 import numpy as np
 
-from metisfl.host.durability import make_directory
-from metisfl.host.files import write_private
+from metisfl.sites import record_files
 from metisfl.sites.budget_file import RecordError, read_checked, write_checked
 from metisfl.sites.record import Record
 from metisfl.sites.row_sets import RowSet, Snapshot
 
 Outcome: TypeAlias = Literal["answered", "refused", "allowed"]
 
-_INDEX = "index.json"
+INDEX = "index.json"
 
 
 @dataclass(frozen=True)
@@ -89,18 +89,19 @@ class RowHistory:
     _in_memory: dict[str, bytes] = field(default_factory=dict, repr=False)
 
     @classmethod
+    def of(cls, folder: Path, stored: Any) -> RowHistory:
+        """`stored`: the content of the index. Raises TypeError and KeyError."""
+        sets, notices = [RecordedSet(**each) for each in stored["sets"]], [Notice(**n) for n in stored["notices"]]
+        return cls(folder, stored["key"], stored["earlierSums"], sets, notices)
+
+    @classmethod
     def read(cls, record: Record) -> RowHistory | None:
         """None if the record has no such part yet."""
         folder = record.budget.path.with_suffix(".sets")
-
-        def parse(stored: Any) -> RowHistory:
-            sets, notices = [RecordedSet(**each) for each in stored["sets"]], [Notice(**n) for n in stored["notices"]]
-            return cls(folder, stored["key"], stored["earlierSums"], sets, notices)
-
         # The index is written first, and never removed.
         has_sets = any(folder.glob("[0-9a-f]" * 64))
-        if (found := read_checked(folder / _INDEX, "rowSets", parse)) is None and has_sets:
-            raise RecordError(f"{folder / _INDEX} lists the rows that analyses have used, and is missing; restore it")
+        if (found := read_checked(folder / INDEX, "rowSets", partial(cls.of, folder))) is None and has_sets:
+            raise RecordError(f"{folder / INDEX} lists the rows that analyses have used, and is missing; restore it")
         return found
 
     @classmethod
@@ -109,7 +110,7 @@ class RowHistory:
         """The history, which no other thread or process changes until the block ends. Call `save` before that."""
         with record.budget.locked():
             if (history := cls.read(record)) is None:
-                make_directory(folder := record.budget.path.with_suffix(".sets"))
+                record_files.make_folder(folder := record.budget.path.with_suffix(".sets"))
                 history = cls(folder, earlier_sums=record.counts()["sums"])
                 history.save()
             yield history
@@ -117,7 +118,7 @@ class RowHistory:
     def save(self) -> None:
         if self.folder is not None:
             lists = {"sets": list(map(asdict, self.sets)), "notices": list(map(asdict, self.notices))}
-            write_checked(self.folder / _INDEX, "rowSets", {"key": self.key, "earlierSums": self.earlier_sums, **lists})
+            write_checked(self.folder / INDEX, "rowSets", {"key": self.key, "earlierSums": self.earlier_sums, **lists})
 
     def snapshot(self, name: str) -> Snapshot:
         return Snapshot.from_bytes(self._load(name))
@@ -134,14 +135,14 @@ class RowHistory:
         if self.folder is None:
             self._in_memory[name] = content
         elif not (self.folder / name).exists():
-            write_private(self.folder / name, content)
+            record_files.write(self.folder / name, content)
         return name
 
     def _load(self, name: str) -> bytes:
         if self.folder is None:
             return self._in_memory[name]
         try:
-            content = (self.folder / name).read_bytes()
+            content = record_files.read(self.folder / name)
             if hashlib.sha256(content).hexdigest() != name:
                 raise ValueError("it does not match its checksum")
         except (OSError, ValueError) as error:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import posixpath
+import re
+from collections.abc import Sequence
 from typing import Annotated, Self
 
 from pydantic import BeforeValidator, Field, StringConstraints, field_serializer, model_validator
@@ -24,6 +27,28 @@ _HIDDEN_LEARNERS = "HiddenLearners"
 """How stored terms spell scheme Clear if the controller adds the noise. The digests of approved offers include it."""
 
 
+class Script(SpecModel):
+    """The part of `learner.command` that belongs to the study. Each site chooses the launcher before it."""
+
+    file: Annotated[str, StringConstraints(pattern=r"\.py$", max_length=200)]
+    """One of the offer's files."""
+
+    arguments: Annotated[
+        list[Annotated[str, StringConstraints(pattern=r"^[^\x00]*$", max_length=4096)]], Field(max_length=256)
+    ] = []
+
+    @classmethod
+    def of(cls, command: Sequence[str]) -> Self | None:
+        """The first Python file and what follows it. None if there is none, or if a variable or a shell's command
+        precedes it, without which the script would do something else."""
+        for index, word in enumerate(command):
+            if re.match(r"\w+=", word) or word == "-c":
+                break
+            if word.endswith(".py") and not word.startswith("-"):
+                return cls(file=posixpath.normpath(word), arguments=list(command[index + 1 :]))
+        return None
+
+
 class StudyTerms(SpecModel):
     """The part of a Federation that decides what leaves a site. It has nothing of other groups."""
 
@@ -33,6 +58,7 @@ class StudyTerms(SpecModel):
     federation_uid: Annotated[str, StringConstraints(pattern=r"^[0-9A-Za-z-]{1,64}$")]
     dataset: ObjectName
     entrypoint: Entrypoint
+    script: Script | None = None
     parameters: Annotated[dict[ParameterKey, ParameterValue], Field(max_length=128)]
     evaluator: bool
     table: TableSpec | None = None
@@ -75,6 +101,7 @@ class StudyTerms(SpecModel):
             federation_uid=uid,
             dataset=spec.learner.dataset or "",
             entrypoint=spec.learner.entrypoint,
+            script=Script.of(spec.learner.command or ()),
             parameters={**spec.learner.parameters, **group.parameters},
             evaluator=group.evaluates_only,
             table=spec.table,

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any, Self
+from urllib.parse import quote
 
 import grpc
 import grpc.aio
@@ -96,12 +98,18 @@ class ControllerClient:
     """All calls of `metisfl.v1.Controller`. Errors are raised as grpc.aio.AioRpcError with the server's message."""
 
     def __init__(
-        self, address: str, certificates: CertificateStore | None = None, ledger: Ledger | None = None
+        self,
+        address: str,
+        certificates: CertificateStore | None = None,
+        ledger: Ledger | None = None,
+        relay: Path | None = None,
     ) -> None:
         """With certificates, the connection uses mutual TLS, and `certify` must be called before all other calls.
-        `ledger`: gets the terms of each Join, and each message before it is sent."""
+        `ledger`: gets the terms of each Join, and each message before it is sent. `relay`: a Unix socket that leads to
+        the address."""
         self._ledger = ledger or Ledger()
         self.address = address
+        self._target = address if relay is None else f"unix:{quote(str(relay))}"
         self._certificates = certificates
         self._sum_stream: SumStream | None = None
         # They use the channel that is current when a stream is opened.
@@ -181,7 +189,8 @@ class ControllerClient:
 
     def _certified_channel(self) -> grpc.aio.Channel:
         if self._certificates is None:
-            return grpc.aio.insecure_channel(self.address, options=rpc.CHANNEL_OPTIONS)
+            named = ("grpc.default_authority", self.address)
+            return grpc.aio.insecure_channel(self._target, options=(*rpc.CHANNEL_OPTIONS, named))
         return self._secure_channel(self._certificates, self._certificates.credentials())
 
     def _bootstrap_channel(self) -> grpc.aio.Channel:
@@ -191,7 +200,7 @@ class ControllerClient:
     def _secure_channel(self, certificates: CertificateStore, credentials: grpc.ChannelCredentials) -> grpc.aio.Channel:
         # Sent as SNI and expected in the certificate, whatever name or address the learner connects to.
         named = ("grpc.ssl_target_name_override", certificates.trust.server_name)
-        return grpc.aio.secure_channel(self.address, credentials, options=(*rpc.CHANNEL_OPTIONS, named))
+        return grpc.aio.secure_channel(self._target, credentials, options=(*rpc.CHANNEL_OPTIONS, named))
 
     # ---- taking part
 

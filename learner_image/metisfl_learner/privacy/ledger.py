@@ -45,6 +45,7 @@ class Site:
     entrypoint: str
     parameters: Mapping[str, str]
     command: Sequence[str] = ()
+    confinement: str = ""
 
     def fields(self) -> dict[str, Any]:
         """Without what looks like a password, because a ledger is shown to auditors."""
@@ -53,7 +54,8 @@ class Site:
             for name, value in sorted(self.parameters.items())
         }
         command = {"command": shlex.join(self._arguments())} if self.command else {}
-        return {"entrypoint": self.entrypoint, **command, **({"ownParameters": own} if own else {})}
+        confinement = {"confinement": self.confinement} if self.confinement else {}
+        return {"entrypoint": self.entrypoint, **command, **confinement, **({"ownParameters": own} if own else {})}
 
     def _arguments(self) -> Iterator[str]:
         for before, argument in pairwise(["", *self.command]):

@@ -79,7 +79,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
     """One learner until STOP. Raises FatalError."""
     log = logs.logger(__name__, learner=settings.learner)
     gate = site_gate(settings)
-    async with ControllerClient(settings.controller, certificates(settings), gate.ledger) as client:
+    async with ControllerClient(settings.controller, certificates(settings), gate.ledger, settings.relay) as client:
         if settings.decline:
             has_left = _reason_for_leaving(settings) == pb.LEAVE_REASON_LEFT
             why = pb.LEAVE_REASON_LEFT if has_left else pb.LEAVE_REASON_DECLINED

@@ -74,6 +74,10 @@ class Settings:
     budget_dir: Path | None = None
     """Folder with the records of the site's data sets; None if the user has no home directory."""
 
+    confinement: str = ""
+    relay: Path | None = None
+    """For a confined learner: what applies, in words, and the socket that leads to its controller."""
+
     group_member: bool = False
     """Whether the site's own aggregator is between this learner and the federation."""
 
@@ -142,6 +146,8 @@ class Settings:
             model_key=_model_key(reader),
             policy=reader.path(Variable.POLICY),
             budget_dir=records_folder(environment, reader.path(Variable.STATE_DIR)),
+            confinement=reader.text(Variable.CONFINEMENT),
+            relay=reader.path(Variable.RELAY),
             group_member=reader.flag(Variable.GROUP_MEMBER),
             group_rows=reader.path(Variable.GROUP_ROWS),
             group_model=reader.path(Variable.GROUP_MODEL),

@@ -27,7 +27,7 @@ def site_gate(settings: Settings) -> Gate:
     if settings.identity is not None and settings.peers is not None:
         identities = read_identities(settings.identity, settings.peers)
     required = rules is not None
-    site = Site(settings.entrypoint, settings.parameters, settings.command)
+    site = Site(settings.entrypoint, settings.parameters, settings.command, settings.confinement)
     ledger = Ledger(settings.state_dir if settings.ledger or required else None, required=required, site=site)
     record = _record(settings, rules)
     site_budget = _site_budget(settings, rules, record)

@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from metisfl.confinement.advice import about_scripts
 from metisfl.script_command import Command
 from metisfl.variables import LearnerVariable, inherited
 from metisfl_learner.exits import ConfidentialError
@@ -117,7 +118,7 @@ class Job:
 
     def failure(self, message: str) -> ScriptError:
         self.stop()
-        return ScriptError(message)
+        return ScriptError(message, about_scripts() if "crashed" in message else "")
 
     def stop(self) -> None:
         """Begin to end all processes."""

@@ -1,5 +1,6 @@
 """A site that takes offers, installed by its chart."""
 
+import json
 import re
 from contextlib import suppress
 from dataclasses import dataclass
@@ -9,6 +10,10 @@ from typing import Any
 import pytest
 from helm_python import Config
 from helm_python.errors import HelmError
+
+from metisfl.confinement.gaps import Gap
+from metisfl.offers import confining
+from tests.integration.confinement import targets
 
 CHART = Path(__file__).resolve().parents[3] / "charts" / "metisfl-site"
 INBOX = "/var/lib/metisfl/inbox"
@@ -84,3 +89,34 @@ def test_a_site_in_a_pod_trains_and_notices_an_upgrade_that_weakens_it(site, tin
     report = site.run("metisfl", "site", "report")
     assert "study: ended" in report
     assert "policy.minExamples was 10 and is 5" in report
+
+
+def test_a_study_in_a_restricted_pod_is_confined(site, tiny):
+    # The node has this machine's kernel.
+    if Gap.FILES in (gaps := confining.gaps()):
+        pytest.skip("this kernel has no Landlock")
+    lab, source = site.lab, Path(targets.__file__)
+    accepted = sorted(map(str, {*gaps, Gap.SHARED_MEMORY} - {Gap.SCRIPT_NETWORK}))
+    dataset = {"parameters": {"data": "/tmp/data.txt"}, "readable": ["/tmp/step"]}
+    values = site.values(dataset, confinement="Required", acceptedGaps=accepted)
+    values["site"]["spec"]["datasets"] = {"values": dataset}
+    site.install(values | {"env": [{"name": "SITE_PASSWORD", "value": "secret"}]})
+    site.run("sh", "-c", "echo 2 > /tmp/step")
+    named = json.loads(site.run("python", "-c", source.read_text(), "/tmp")) | {"service": 1}
+    code = {"curious.py": source.with_name("curious.py").read_text()}
+    lab.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "one"}, "data": code})
+    parameters = {"targets": json.dumps(named), "pretrained": "/tmp/step"}
+    learner = {"entrypoint": "curious:Curious", "sourceRef": {"name": "one"}, "dataset": "values"}
+    tiny.start(
+        "one",
+        {"external": True, "maxLearners": 1},
+        learner=learner | {"parameters": parameters},
+        controller={"expose": {"type": "ClusterIP", "host": f"one-controller.{lab.namespace}.svc"}},
+    )
+    site.approve("one")
+    site.until_logged("one: ended")
+    attempts = json.loads(re.search("attempts: (.*)", site.run("cat", "studies/one/learner.log"))[1])
+    assert len(attempts) == 27
+    assert {name for name, has_succeeded in attempts.items() if has_succeeded} <= targets.open_with(accepted)
+    assert "This study has run confined, with the gaps" in site.run("metisfl", "site", "show", "one")
+    assert site.run("ls", "studies/one/model.safetensors")

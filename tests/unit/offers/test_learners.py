@@ -8,9 +8,10 @@ from metisfl.offers.learners import Learner, Plan
 from tests.waiting import eventually
 
 
-def ending(stage, script):
+def ending(stage, script, **plan):
     study = stage.receive("study")
-    learner = Learner(stage.folder.workplace(study.key), study.offer, Plan(("sh", "-c", script), None, stage.root))
+    place = stage.folder.workplace(study.key)
+    learner = Learner(place, study.offer, Plan(("sh", "-c", script), None, stage.root, **plan))
     return eventually(learner.ending, "the process ends")
 
 
@@ -34,3 +35,11 @@ def test_in_a_pod_the_output_is_in_the_log_of_the_service(staged, monkeypatch, c
     caplog.set_level(logging.INFO, "metisfl.offers")
     ending(staged(), "echo round 1")
     assert ("study| round 1" in caplog.messages) == in_pod
+
+
+def test_the_search_path_of_the_service_does_not_lead_to_the_studys_code(staged, monkeypatch, tmp_path):
+    stage = staged()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", ":/opt/models:own")
+    shown = ending(stage, "echo $PYTHONPATH; exit 1", confinement="{}").message
+    assert shown.strip() == f"{tmp_path}:/opt/models:{tmp_path}/own"

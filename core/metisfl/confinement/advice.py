@@ -1,0 +1,40 @@
+"""Tells the site which setting allows what a confined learner was denied."""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+import traceback
+
+from metisfl.variables import LearnerVariable
+
+_FILES = (
+    "This study is confined, and can write only its own folder. To let it read a path, add that to "
+    "spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`"
+)
+_NETWORK = "This study is confined, and can connect only to its controller"
+_DENIED = re.compile("Permission denied|PermissionError")
+_UNREACHABLE = re.compile("Network is unreachable|in name resolution|ConnectionRefusedError")
+
+
+def with_advice(message: str, details: str = "") -> str:
+    """Unchanged, unless this process is confined and the message or its details are about a denied access."""
+    if LearnerVariable.CONFINEMENT not in os.environ or _FILES in message or _NETWORK in message:
+        return message
+    if _DENIED.search(text := message + details):
+        return f"{message}. {_FILES}" if os.sep in message else f"{message}. {_NETWORK}. {_FILES}"
+    return f"{message}. {_NETWORK}" if _UNREACHABLE.search(text) else message
+
+
+def about_scripts() -> str:
+    """For a script that has crashed, whose output the learner does not read. Empty if this process is not confined."""
+    return f"if it was denied an access: {_NETWORK}. {_FILES}" if LearnerVariable.CONFINEMENT in os.environ else ""
+
+
+def add_advice(record: logging.LogRecord) -> bool:
+    """A filter for a handler of logs."""
+    if record.levelno >= logging.ERROR and LearnerVariable.CONFINEMENT in os.environ:
+        details = "".join(traceback.format_exception(*record.exc_info)) if record.exc_info else ""
+        record.msg, record.args = with_advice(record.getMessage(), details), None
+    return True

@@ -1,0 +1,33 @@
+"""Serves the Unix sockets through which a confined learner reaches the process outside."""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+_MAX_CONNECTIONS = 32
+
+
+def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> None:
+    """Handle each connection in a thread of its own, until this process ends. An OSError only ends its connection."""
+    free = threading.Semaphore(_MAX_CONNECTIONS)
+
+    def run(connection: socket.socket) -> None:
+        try:
+            with connection, suppress(OSError):
+                handle(connection)
+        finally:
+            free.release()
+
+    def accept() -> None:
+        while free.acquire() and listener.fileno() >= 0:
+            try:
+                threading.Thread(target=run, args=(listener.accept()[0],), daemon=True).start()
+            except OSError:
+                free.release()
+                time.sleep(0.1)
+
+    threading.Thread(target=accept, daemon=True).start()

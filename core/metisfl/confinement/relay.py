@@ -1,0 +1,104 @@
+"""Carries a confined learner's connections to its controller, and to no other address. TLS ends in the learner."""
+
+from __future__ import annotations
+
+import base64
+import fcntl
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from urllib.parse import unquote, urlsplit
+
+from metisfl.host.proxies import proxy_of_grpc
+
+_CONNECT_SECONDS = 20
+_PIECE = 1 << 20
+_MAX_ANSWER = 16_384
+
+
+class Relay:
+    """`endpoint`: host:port. `environment`: names the proxy. `warn` gets each new reason for a failed connection."""
+
+    def __init__(self, endpoint: str, environment: Mapping[str, str], warn: Callable[[str], None]) -> None:
+        self._endpoint, self._warn = endpoint, warn
+        self._proxy = proxy_of_grpc(endpoint, environment)
+        self._problem = ""
+
+    def handle(self, learner: socket.socket, /) -> None:
+        """Returns when either side has closed the connection."""
+        try:
+            controller = self._connect()
+        except (OSError, ValueError) as error:
+            how = " through the proxy" if self._proxy else ""
+            if (problem := f"cannot connect to {self._endpoint}{how}: {error}") != self._problem:
+                self._warn(problem)
+            self._problem = problem
+            return
+        self._problem = ""
+        with controller:
+            controller.settimeout(None)
+            controller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            learner.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _PIECE)
+            downloads = threading.Thread(target=_carry, args=(controller, learner), daemon=True)
+            downloads.start()
+            _carry(learner, controller)
+            downloads.join()
+
+    def _connect(self) -> socket.socket:
+        if self._proxy is None:
+            host, _, port = self._endpoint.rpartition(":")
+            return socket.create_connection((host.strip("[]"), int(port)), _CONNECT_SECONDS)
+        proxy = urlsplit(self._proxy)
+        if proxy.scheme != "http" or not proxy.hostname:
+            raise ValueError("its address must begin with http://")
+        lines = [f"CONNECT {self._endpoint} HTTP/1.1", f"Host: {self._endpoint}"]
+        if user := proxy.netloc.rpartition("@")[0]:
+            lines.append(f"Proxy-Authorization: Basic {base64.b64encode(unquote(user).encode()).decode()}")
+        connection = socket.create_connection((proxy.hostname, proxy.port or 443), _CONNECT_SECONDS)  # as gRPC does
+        try:
+            connection.sendall("\r\n".join([*lines, "", ""]).encode())
+            _await_tunnel(connection)
+        except OSError:
+            connection.close()
+            raise
+        return connection
+
+
+def _await_tunnel(proxy: socket.socket) -> None:
+    answer = b""
+    # Byte by byte, because the controller's data may follow at once.
+    while not answer.endswith((b"\r\n\r\n", b"\n\n")):
+        if len(answer) > _MAX_ANSWER or not (byte := proxy.recv(1)):
+            raise ConnectionError("its answer is incomplete")
+        answer += byte
+    if not (status := answer.splitlines()[0].partition(b" ")[2]).startswith(b"2"):
+        raise ConnectionError(f"it has answered {status[:80].decode('latin-1')!r}")
+
+
+def _carry(source: socket.socket, target: socket.socket) -> None:
+    with suppress(OSError):
+        _copy(source, target)
+    for each in (source, target):
+        with suppress(OSError):
+            each.shutdown(socket.SHUT_RDWR)
+
+
+def _copy(source: socket.socket, target: socket.socket) -> None:
+    if sys.platform == "linux":
+        # Through a pipe, the kernel passes the pages on without copying them.
+        reading, writing = os.pipe()
+        try:
+            with suppress(OSError):
+                fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, _PIECE)
+            while left := os.splice(source.fileno(), writing, _PIECE):
+                while left:
+                    left -= os.splice(reading, target.fileno(), left)
+        finally:
+            os.close(reading)
+            os.close(writing)
+    else:
+        while piece := source.recv(_PIECE):
+            target.sendall(piece)

@@ -1,0 +1,90 @@
+"""Restricts the calling process, and all that it starts, for good."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import struct
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from metisfl.confinement import kernel, landlock, seccomp
+from metisfl.confinement.gaps import ConfinementError
+
+SHARED_MEMORY = Path("/dev/shm")
+
+_USER, _MOUNTS, _NETWORK, _IPC, _HOST_NAME = 0x10000000, 0x20000, 0x40000000, 0x8000000, 0x4000000
+_NO_SETUID_OR_DEVICES = 6
+_SET_INTERFACE_FLAGS, _UP = 0x8914, 1
+_NETLINK = 16
+_CAPABILITIES_VERSION = 0x20080522
+
+
+@dataclass(frozen=True)
+class Sandbox:
+    """Paths are absolute, and include all below them."""
+
+    readable: Collection[Path]
+    writable: Collection[Path]
+    hidden: Collection[Path] = ()
+    """Their files cannot be read as a part of a readable folder, but only if they are named themselves."""
+
+    namespaces: bool = False
+    """The process gets its own loopback interface and shared memory."""
+
+    network: bool = False
+    """Without namespaces: it may use the machine's network."""
+
+    def check(self) -> None:
+        """Raises ConfinementError if a hidden path could be written, or a named one would be out of reach."""
+        for path in (*self.readable, *self.writable):
+            if Path(os.path.realpath(path)).is_relative_to(SHARED_MEMORY):
+                raise ConfinementError(f"a confined study cannot use {path}; move it out of {SHARED_MEMORY}")
+        for folder in self.writable:
+            for path in (each for each in self.hidden if each.resolve().is_relative_to(folder.resolve())):
+                raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
+
+    def enter(self) -> None:
+        """The process must have one thread. What the kernel lacks is left out, and `probe` finds it. Raises OSError."""
+        if sys.platform == "linux":
+            if self.namespaces:
+                _enter_namespaces()
+            kernel.prctl(kernel.SET_NO_NEW_PRIVILEGES, 1)
+            kernel.call("capset", struct.pack("Ii", _CAPABILITIES_VERSION, 0), bytes(24))
+            landlock.restrict(self._grants())
+            internet = (socket.AF_INET, socket.AF_INET6, _NETLINK) if self.namespaces or self.network else ()
+            seccomp.restrict((socket.AF_UNIX, *internet))
+
+    def _grants(self) -> Iterator[tuple[Path, int]]:
+        hidden = {path.resolve() for path in self.hidden}
+        for path in self.readable:
+            yield from _without(Path(os.path.realpath(path)), hidden)
+        yield from ((path, landlock.WRITE) for path in (*self.writable, SHARED_MEMORY))
+
+
+def _without(path: Path, hidden: Collection[Path]) -> Iterator[tuple[Path, int]]:
+    """Landlock has no exceptions, so a folder with a hidden path is granted entry by entry."""
+    if not any(each.is_relative_to(path) for each in hidden):
+        yield path, landlock.READ
+    elif path not in hidden and path.is_dir():
+        yield path, landlock.LIST
+        with suppress(PermissionError):
+            for entry in path.iterdir():
+                if not entry.is_symlink():
+                    yield from _without(entry, hidden)
+
+
+def _enter_namespaces() -> None:
+    user, group = os.geteuid(), os.getegid()
+    kernel.call("unshare", _USER | _MOUNTS | _NETWORK | _IPC | _HOST_NAME)
+    for name, text in (("setgroups", "deny"), ("uid_map", f"{user} {user} 1"), ("gid_map", f"{group} {group} 1")):
+        Path("/proc/self", name).write_text(text)
+    kernel.call("mount", b"tmpfs", bytes(SHARED_MEMORY), b"tmpfs", _NO_SETUID_OR_DEVICES, None)
+    # Launchers give their ranks the host's name, which must lead to the loopback interface.
+    socket.sethostname("localhost")
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
+        fcntl.ioctl(any_socket, _SET_INTERFACE_FLAGS, struct.pack("16sH22x", b"lo", _UP))

@@ -1,0 +1,123 @@
+"""Reads, writes and locks the files that record what was spent. Functions raise OSError.
+
+A confined learner cannot open the folder of the records. It asks `metisfl.confinement.keeper` instead.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import struct
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from enum import StrEnum
+from pathlib import Path
+from typing import IO
+
+from metisfl.host import files
+from metisfl.host.durability import make_directory
+from metisfl.variables import LearnerVariable
+
+LOCK_SECONDS = 60.0
+
+DONE, MISSING, FAILED = "done", "missing", "failed"
+"""The keeper's answers."""
+
+_SIZES = struct.Struct("!BHI")
+_MAX_BYTES = 1 << 30
+
+
+class Request(StrEnum):
+    READ = "read"
+    WRITE = "write"
+    LOCK = "lock"
+
+
+def read(path: Path) -> bytes:
+    if not _is_kept(path):
+        return path.read_bytes()
+    with _asking(Request.READ, path) as content:
+        return content
+
+
+def write(path: Path, content: bytes) -> None:
+    """Replace a file as a whole. Only one process may write it at a time."""
+    if _is_kept(path):
+        with _asking(Request.WRITE, path, content):
+            return
+    files.remove_left_overs(path)
+    files.write_private(path, content)
+
+
+def make_folder(path: Path) -> None:
+    """The keeper creates folders when it writes."""
+    if not _is_kept(path):
+        make_directory(path)
+
+
+@contextmanager
+def locked(path: Path) -> Iterator[None]:
+    """No other thread or process holds this lock until the block ends."""
+    if _is_kept(path):
+        with _asking(Request.LOCK, path):
+            yield
+    else:
+        make_directory(path.parent)
+        with path.open("ab") as lock:
+            _acquire(lock)
+            yield
+
+
+def send(connection: socket.socket, word: str, name: str = "", content: bytes = b"") -> None:
+    parts = word.encode(), os.fsencode(name), content
+    connection.sendall(b"".join([_SIZES.pack(*map(len, parts)), *parts]))
+
+
+def receive(connection: socket.socket) -> tuple[str, str, bytes]:
+    """The arguments of the other side's `send`."""
+    word, name, content = (_exactly(connection, size) for size in _SIZES.unpack(_exactly(connection, _SIZES.size)))
+    return word.decode(errors="replace"), os.fsdecode(name), content
+
+
+def _exactly(connection: socket.socket, size: int) -> bytes:
+    if size > _MAX_BYTES:
+        raise OSError(f"a file of a record must not be larger than {_MAX_BYTES >> 30} GiB")
+    content = bytearray()
+    while len(content) < size:
+        if not (piece := connection.recv(min(size - len(content), 1 << 20))):
+            raise ConnectionError("the connection to the process that keeps the record has ended")
+        content += piece
+    return bytes(content)
+
+
+def _is_kept(path: Path) -> bool:
+    return LearnerVariable.RECORD_KEEPER in os.environ and path.is_relative_to(os.environ[LearnerVariable.BUDGET_DIR])
+
+
+@contextmanager
+def _asking(request: Request, path: Path, content: bytes = b"") -> Iterator[bytes]:
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(2 * LOCK_SECONDS)
+        connection.connect(os.environ[LearnerVariable.RECORD_KEEPER])
+        send(connection, request, str(path.relative_to(os.environ[LearnerVariable.BUDGET_DIR])), content)
+        answer, _, content = receive(connection)
+        if answer != DONE:
+            raise FileNotFoundError(path) if answer == MISSING else OSError(content.decode())
+        try:
+            yield content
+        finally:
+            # A process that was forked in the meantime would keep the connection open, and with it the lock.
+            with suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+
+def _acquire(lock: IO[bytes]) -> None:
+    deadline = time.monotonic() + LOCK_SECONDS
+    while time.monotonic() < deadline:
+        try:
+            return fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            time.sleep(0.01)
+    raise TimeoutError(f"another process has locked it for {LOCK_SECONDS:g} s")

@@ -1,0 +1,148 @@
+"""The probe, and what a site does about the gaps that it finds."""
+
+import subprocess
+import sys
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from metisfl.cli.main import main
+from metisfl.confinement.gaps import ConfinementError, Gap
+from metisfl.confinement.sandbox import Sandbox
+from metisfl.offers import OfferError, confining, weakening
+from metisfl.offers.folder import SiteFolder
+from metisfl.offers.service import Service
+from metisfl.sites.study_terms import Script
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")
+
+
+def in_new_process(code):
+    command = [sys.executable, "-c", code]
+    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.split()
+
+
+@on_linux
+def test_every_attempt_of_the_probe_succeeds_without_confinement():
+    code = """
+import tempfile; from contextlib import ExitStack; from pathlib import Path; from metisfl.confinement import probe
+with ExitStack() as stack:
+    for gap, attempt in probe.attempts(Path(stack.enter_context(tempfile.TemporaryDirectory())), stack):
+        attempt()
+        print(gap)
+"""
+    assert set(in_new_process(code)) == set(Gap) - {Gap.SCRIPT_NETWORK}
+
+
+@on_linux
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [
+        (9, set()),
+        (6, {Gap.UNIX_SOCKETS}),
+        (4, {Gap.UNIX_SOCKETS, Gap.SIGNALS}),
+        (1, {Gap.UNIX_SOCKETS, Gap.SIGNALS, Gap.TRUNCATION}),
+        (0, {Gap.UNIX_SOCKETS, Gap.SIGNALS, Gap.TRUNCATION, Gap.FILES, Gap.PROCESSES}),
+    ],
+)
+def test_the_probe_finds_what_older_kernels_without_namespaces_lack(version, expected):
+    from metisfl.confinement import landlock
+
+    if landlock.version() < version:
+        pytest.skip("this kernel is older")
+    code = f"""
+from metisfl.confinement import kernel, landlock, probe, sandbox, system
+landlock.version = lambda: {version}
+kernel.call("capset", (0x20080522).to_bytes(8, "little"), bytes(24))  # as for a user other than root
+print(*probe._gaps(sandbox.Sandbox(system.readable({{}}), [])))
+"""
+    assert set(in_new_process(code)) == {Gap.SHARED_MEMORY, *expected}
+
+
+@on_linux
+def test_a_hidden_folder_stays_hidden_inside_a_readable_one(tmp_path):
+    if Gap.FILES in confining.gaps():
+        pytest.skip("this kernel has no Landlock")
+    names = ["code.py", "site/key", "site/data"]
+    (tmp_path / "site").mkdir()
+    for name in names:
+        (tmp_path / name).touch()
+    (tmp_path / "link").symlink_to(tmp_path / "site")
+    code = f"""
+from contextlib import suppress; from pathlib import Path; from metisfl.confinement.sandbox import Sandbox
+root = Path({str(tmp_path)!r})
+Sandbox([root, root / "site/data"], [], [root / "site"]).enter()
+for name in {[*names, "link/key"]}:
+    with suppress(PermissionError):
+        print(name + (root / name).read_text())
+"""
+    assert in_new_process(code) == ["code.py", "site/data"]
+
+
+def test_the_records_must_not_be_in_a_writable_folder(tmp_path):
+    with pytest.raises(ConfinementError, match="must not be in that folder"):
+        Sandbox([], [tmp_path], [tmp_path / "budgets"]).check()
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """Runs a command of the site on a machine with two gaps."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.SIGNALS, Gap.SCRIPT_NETWORK}))
+    CliRunner().invoke(main, ["offer", "--new-key", "key"], catch_exceptions=False)
+    (tmp_path / "inbox").mkdir()
+    return lambda *words: CliRunner().invoke(main, ["site", *words], catch_exceptions=False).output
+
+
+INIT = ["init", "--name=a", "--inbox=inbox", "--coordinator=key.pub"]
+
+
+def test_init_accepts_and_explains_the_gaps_and_the_service_refuses_others(site, tmp_path, monkeypatch):
+    assert "Signals: a study can end this user's processes" in site(*INIT, "--confine")
+    spec = yaml.safe_load((tmp_path / "site.yaml").read_text())["spec"]
+    assert (spec["confinement"], spec["acceptedGaps"]) == ("Required", ["Signals"])
+    assert "not confined" not in site("list")
+    Service(SiteFolder(tmp_path))
+    monkeypatch.setattr(confining, "gaps", lambda: frozenset({Gap.SIGNALS, Gap.FILES}))
+    with pytest.raises(OfferError, match=r"spec\.acceptedGaps of site\.yaml:\n  Files: [^\n]*$"):
+        Service(SiteFolder(tmp_path))
+
+
+def test_a_site_without_the_setting_is_told_how_to_confine(site):
+    for output in (site(*INIT), site("list")):
+        assert "not confined" in output
+        assert "spec.confinement: Required" in output
+
+
+def test_less_confinement_is_recorded_as_weaker(site, tmp_path):
+    site(*INIT)
+    folder = SiteFolder(tmp_path)
+    document = yaml.safe_load(folder.settings_file.read_text())
+    for changes in (
+        {},
+        {"confinement": "Required", "acceptedGaps": ["Signals"]},
+        {"acceptedGaps": ["Signals", "Files"]},
+        {"confinement": "Disabled"},
+    ):
+        document["spec"] |= changes
+        folder.settings_file.write_text(yaml.safe_dump(document))
+        weakening.record(folder, folder.settings())
+    assert [entry.text.split(": ")[1].split()[0] for entry in folder.entries()] == ["acceptedGaps", "confinement"]
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (
+            "torchrun --nproc-per-node 4 ./src/train.py --config a.py",
+            Script(file="src/train.py", arguments=["--config", "a.py"]),
+        ),
+        ("python -m train", None),
+        ("bash run.sh", None),
+        ("env SEED=1 python train.py", None),
+        ("sh -c train.py", None),
+    ],
+)
+def test_only_the_script_and_its_arguments_are_offered(command, expected):
+    assert Script.of(command.split()) == expected
