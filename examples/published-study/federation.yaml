@@ -37,7 +37,13 @@ spec:
     - {name: curves, type: KaplanMeier, time: days, event: event, by: arm, timeStep: "7"}
     - {name: hazards, type: Cox, time: days, event: event, terms: [hormon, age, tumour, log_nodes]}
     - {name: older, type: Cox, time: days, event: event, terms: [hormon, log_nodes], where: age >= 65}
-    - {name: rates, type: Glm, family: Poisson, outcome: event, exposure: days, terms: [hormon, age, tumour, log_nodes]}
+    - name: rates
+      type: Glm
+      family: Poisson
+      outcome: event
+      exposure: days
+      terms: [hormon, age, tumour, log_nodes]
+      errors: Robust
   learnerGroups:
     - {name: rotterdam, parameters: {data: data/rotterdam.csv, table.heading.size_class: size}}
     - {name: gbsg, parameters: {data: data/gbsg.csv, table.heading.size_mm: size}}

@@ -184,7 +184,7 @@ class _Column:
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
         most = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
         if not self.is_target and 2 * sum(map(bool, map(DATE.fullmatch, counts))) > len(counts) > 2:
-            problem = "it has dates, from which you can compute a number such as an age"
+            problem = "it has dates; declare it with type Date to derive a number such as an age"
         elif not 0 < len(counts) <= most:
             problem = f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {most}"
         elif max(map(len, counts)) > MAX_TEXT:

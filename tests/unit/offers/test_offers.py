@@ -174,6 +174,15 @@ def test_an_offer_cannot_take_the_short_digest_of_an_earlier_one(group):
         earlier.followed_by(offer.model_copy(update={"issued": offer.issued + DAY}), "")
 
 
+def test_show_has_the_expressions_and_the_policy_must_allow_them(group):
+    derived = [{"name": "old", "value": "age >= 65"}]
+    prepare(group, "two", table={"columns": [{"name": "age"}]}, derived=derived, where="age >= 18")
+    group.offer("two")
+    shown = group.site("site-a", "show", "two")
+    for expected in ("'old' = age >= 65", "where age >= 18", "\n  expressions: ", "It cannot be approved"):
+        assert expected in shown
+
+
 def test_show_has_the_difference_conflicts_and_missing_packages_as_text(group):
     SiteFolder(group.root / "site-a").decide("one", "approve", current(group).offer.digest)
     (group.project / "learner.py").write_text(f"{LEARNER}import no_such_module  # \x1b[2J\u202e\rx = 1\n", newline="")
