@@ -19,6 +19,8 @@ from importlib.metadata import PackageNotFoundError, version
 from importlib.util import find_spec
 from pathlib import Path
 
+from metisfl.host.first_process import end_on_sigterm
+
 DIRECTORY = "/workspace"
 """Where learners find the project's files. It is their working directory."""
 
@@ -100,4 +102,5 @@ def _installed_version(name: str) -> str | None:
 
 
 if __name__ == "__main__":
+    end_on_sigterm(143)
     sys.exit(prepare(*map(Path, sys.argv[1:4])))

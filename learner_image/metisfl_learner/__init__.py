@@ -15,6 +15,10 @@ if sys.argv[:1] == ["-m"]:
     # some of them with "Check failed" (github.com/grpc/grpc/issues/32992). It is read when grpc is imported.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
 
+    from metisfl.host.first_process import end_on_sigterm
+
+    end_on_sigterm()
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
