@@ -15,7 +15,7 @@ import kopf
 from metisfl.spec import API_GROUP, API_VERSION, PLURAL
 from metisfl_operator.names import FIELD_MANAGER, LABEL_FEDERATION, LABEL_MANAGED_BY
 from metisfl_operator.queue import Key
-from metisfl_operator.reconcile.reconciler import InvalidFederationError
+from metisfl_operator.reconcile.reconciler import InvalidFederationError, is_ours
 from metisfl_operator.resync import STALE_SECONDS, WatchedFederation, watched
 from metisfl_operator.runtime import Runtime
 from metisfl_operator.settings import Settings
@@ -84,9 +84,14 @@ def federations(namespace: str, name: str, body: kopf.Body, **_: Any) -> Mapping
     return {(namespace, name): watched(body)}
 
 
-@kopf.on.resume(*FEDERATIONS)
-@kopf.on.create(*FEDERATIONS)
-@kopf.on.update(*FEDERATIONS, field="spec")
+def _is_ours(body: kopf.Body, **_: Any) -> bool:
+    """kopf writes its annotations only on objects that a handler is for."""
+    return is_ours(dict(body))
+
+
+@kopf.on.resume(*FEDERATIONS, when=_is_ours)
+@kopf.on.create(*FEDERATIONS, when=_is_ours)
+@kopf.on.update(*FEDERATIONS, field="spec", when=_is_ours)
 async def spec_changed(namespace: str, name: str, memo: kopf.Memo, **_: Any) -> None:
     try:
         await memo.runtime.queue.run((namespace, name))
