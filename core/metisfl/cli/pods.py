@@ -13,7 +13,7 @@ from metisfl.cli.options import cluster_options, connected_cluster
 @click.option(
     "--learner",
     metavar="GROUP-N",
-    help="Print the log of this learner, such as silo-a-0.  [default: the controller's log]",
+    help="A learner, such as silo-a-0, or a-0/learners-1 behind an aggregator.  [default: the controller's log]",
 )
 @click.option("--controller", is_flag=True, help="Print the controller's log.")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines as they are written.")
@@ -45,9 +45,9 @@ def logs(
         raise click.UsageError("choose one of --learner and --controller")
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl.cluster.federations import federation
-        from metisfl.cluster.logs import read_log, readable
+        from metisfl.cluster.logs import located, read_log, readable
 
-        federation(cluster, name)
+        name, learner = located(federation(cluster, name), learner)
         for line in read_log(cluster, name, learner, follow, tail, previous):
             click.echo(line if raw else readable(line))
 

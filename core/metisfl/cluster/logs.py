@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Iterator
 
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError, Stream
 from metisfl.cluster.controller import progress
-from metisfl.federation.names import AGGREGATOR, controller_name, log_entry, logs_secret
+from metisfl.federation.names import AGGREGATOR, WHOLE_GROUP, controller_name, log_entry, logs_secret
 
 # Fields of a JSON log line that are printed first, or without their names.
 _HEAD = ("time", "level", "logger", "message", "federation")
@@ -17,6 +18,20 @@ _HEAD = ("time", "level", "logger", "message", "federation")
 def pod_name(federation: str, learner: str | None) -> str:
     """The pod of a learner, <group>-<ordinal>, or of the controller."""
     return f"{controller_name(federation)}-0" if learner is None else f"{federation}-{learner}"
+
+
+def located(federation: Json, learner: str | None) -> tuple[str, str | None]:
+    """The federation and the learner that `read_log` takes, for a name in a warning or a condition: GROUP-N,
+    AGGREGATOR/LEARNER, or the name of a pod."""
+    name = federation["metadata"]["name"]
+    if learner is None:
+        return name, None
+    groups = "|".join(re.escape(group["name"]) for group in federation["spec"]["learnerGroups"])
+    if not re.match(rf"({groups})-\d+(/|$)", learner):
+        learner = learner.removeprefix(f"{name}-")
+    *aggregators, learner = learner.split("/")
+    is_controller = learner == "controller-0" or (aggregators and learner == WHOLE_GROUP)
+    return "-".join([name, *aggregators]), None if is_controller else learner
 
 
 def read_log(

@@ -5,6 +5,8 @@ from __future__ import annotations
 from metisfl.spec import API_GROUP, Federation
 
 LABEL_FEDERATION = f"{API_GROUP}/federation"
+LABEL_QUEUE = "kueue.x-k8s.io/queue-name"
+"""On a Federation: the LocalQueue of Kueue in which it waits."""
 PLAN_ANNOTATION = f"{API_GROUP}/partition-plan"
 """On the claim of the controller's volume: the partition plan."""
 RESTORED_ANNOTATION = f"{API_GROUP}/original-uid"
@@ -14,6 +16,9 @@ MODEL_KEY_ENTRY = "key"
 
 AGGREGATOR = "aggregator"
 """The container beside the controller of a group."""
+
+WHOLE_GROUP = "group"
+"""Stands for the member in a group's warnings that are not about a single learner."""
 
 
 def controller_name(federation: str) -> str:

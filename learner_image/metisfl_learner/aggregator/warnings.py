@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from metisfl.api import WarningDocument
+from metisfl.federation.names import WHOLE_GROUP
 from metisfl_learner.harmless_warnings import ABOUT_VALUES
 from metisfl_learner.pending_warnings import PendingWarnings
-
-WHOLE_GROUP = "group"
-"""Stands for the member in warnings that are not about a single learner."""
 
 
 def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnings) -> None:
