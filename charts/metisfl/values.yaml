@@ -44,6 +44,9 @@ rbac:
   create: true
   # Add permissions for Federations to the built-in roles `view`, `edit` and `admin`.
   aggregate: true
+  # With `namespaces`: let the operator read the cluster's flavours and priority classes, which federations in a queue
+  # of Kueue need. Without `namespaces`, it always may.
+  queues: false
 
 networkPolicies:
   # Create NetworkPolicies for every federation and for the operator. Learners can connect to the controller's gRPC

@@ -39,6 +39,10 @@ _COLLECTIONS = {
     "Ingress": ("apis/networking.k8s.io/v1", "ingresses"),
     "Certificate": ("apis/cert-manager.io/v1", "certificates"),
     "TLSRoute": ("apis/gateway.networking.k8s.io/v1", "tlsroutes"),
+    "PriorityClass": ("apis/scheduling.k8s.io/v1", "priorityclasses"),
+    "Workload": ("apis/kueue.x-k8s.io/v1beta2", "workloads"),
+    "ResourceFlavor": ("apis/kueue.x-k8s.io/v1beta2", "resourceflavors"),
+    "WorkloadPriorityClass": ("apis/kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
 }
 
 
@@ -60,6 +64,10 @@ class KubeError(Exception):
 
 class Kube(Protocol):
     """Calls to the API server. All methods raise KubeError."""
+
+    def serves(self, kind: str) -> bool:
+        """Whether the API server has this kind of an API group now."""
+        ...
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None: ...
 
@@ -105,6 +113,10 @@ class KubeClient:
     @classmethod
     def over(cls, api_client: client.ApiClient) -> KubeClient:
         return cls(DynamicClient(api_client, discoverer=lambda *_: None))
+
+    def serves(self, kind: str) -> bool:
+        prefix, plural = _COLLECTIONS[kind]
+        return plural in self._resources(prefix.removeprefix("apis/"))
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
         if not self._serves(kind):

@@ -5,9 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.registry import Collector
 
 from metisfl_operator.queue import Key
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
@@ -74,3 +77,20 @@ class OperatorMetrics:
 
         for state in STATES:
             self._federations.labels(state).set_function(partial(count, state))
+        self.registry.register(_Queued(index))
+
+
+@dataclass(frozen=True)
+class _Queued(Collector):
+    index: Callable[[], Mapping[Key, WatchedFederation]]
+
+    def collect(self) -> Iterator[GaugeMetricFamily]:
+        family = GaugeMetricFamily(
+            "metisfl_operator_federation_queued",
+            "1 for each federation that waits in a queue",
+            labels=("federation_namespace", "federation", "reason"),
+        )
+        for key, entry in self.index().items():
+            if entry.queued:
+                family.add_metric((*key, entry.queued), 1)
+        yield family

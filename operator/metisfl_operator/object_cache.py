@@ -25,6 +25,8 @@ OURS = f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"
 EVENT_SECONDS = 15.0
 """Events are not watched. After this time, those of a namespace are listed again."""
 
+_SCHEDULING = ("nodeName", "schedulerName", "schedulingGates")
+
 _Scope = tuple[str, str]
 """Kind and namespace."""
 
@@ -88,6 +90,9 @@ class ObjectCache:
         return [found for found in held if wanted.items() <= found["metadata"].get("labels", {}).items()]
 
     # ---- passed on
+
+    def serves(self, kind: str) -> bool:
+        return self.server.serves(kind)
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
         return self.server.get(kind, namespace, name)
@@ -171,5 +176,6 @@ def _version(manifest: Manifest) -> int:
 def _without_unused_fields(kind: str, found: Manifest) -> Manifest:
     """The object without fields that reconciling does not need, as there may be thousands of pods."""
     meta = {key: value for key, value in found["metadata"].items() if key != "managedFields"}
-    left_out = ("metadata", "spec") if kind == "Pod" else ("metadata",)
-    return {"metadata": meta, **{key: value for key, value in found.items() if key not in left_out}}
+    if kind == "Pod":
+        found = {**found, "spec": {key: value for key, value in found.get("spec", {}).items() if key in _SCHEDULING}}
+    return {**found, "metadata": meta}

@@ -39,7 +39,8 @@ _ENDS = {
     "complete": ConditionType.COMPLETE,
     "suspended": ConditionType.SUSPENDED,
 }
-STATES = (*_ENDS, "progressing", "waiting")
+_STATES = {**_ENDS, "queued": ConditionType.QUEUED}
+STATES = (*_STATES, "progressing", "waiting")
 
 
 @dataclass(frozen=True)
@@ -51,6 +52,8 @@ class WatchedFederation:
     """Suspended, ended, or waiting for its spec to be corrected, so nothing changes without an event."""
     state: str = "waiting"
     """One of STATES."""
+    queued: str = ""
+    """Why it waits in a queue, as the reason of that condition."""
 
 
 def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
@@ -61,12 +64,17 @@ def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
     quiet = not is_ours(dict(manifest)) or any(
         (c.type in ended and c.status == ConditionStatus.TRUE) or c.reason == Reason.INVALID_SPEC for c in current
     )
-    return WatchedFederation(generation, quiet, _state(status.conditions))
+    # The end of a group's pods causes no event for its parent, whose quota others may be waiting for.
+    quiet = quiet and all(c.reason != Reason.RELEASING_QUOTA for c in current)
+    queued = (
+        c.reason for c in status.conditions if c.type == ConditionType.QUEUED and c.status == ConditionStatus.TRUE
+    )
+    return WatchedFederation(generation, quiet, _state(status.conditions), next(queued, ""))
 
 
 def _state(conditions: Iterable[Condition]) -> str:
     true = {condition.type for condition in conditions if condition.status == ConditionStatus.TRUE}
-    found = next((state for state, kind in _ENDS.items() if kind in true), None)
+    found = next((state for state, kind in _STATES.items() if kind in true), None)
     return found or ("progressing" if ConditionType.PROGRESSING in true else "waiting")
 
 

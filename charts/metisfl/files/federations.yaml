@@ -42,6 +42,10 @@ spec:
     - name: Age
       type: date
       jsonPath: .metadata.creationTimestamp
+    - name: Queue
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Queued")].reason
+      priority: 1
     - name: Protocol
       type: string
       jsonPath: .spec.protocol.type
@@ -2603,6 +2607,13 @@ spec:
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$
                 type: string
+              startDeadlineSeconds:
+                maximum: 31536000
+                minimum: 1
+                type: integer
+                description: 'In a cluster: the federation fails, and all its pods are stopped, if its first round has not
+                  begun within this time. A federation without rounds must have ended by then. The time starts again after
+                  a suspension, an admission from a queue, and `metisfl retry`.'
               ttlSecondsAfterFinished:
                 maximum: 31536000
                 minimum: 0
@@ -3112,7 +3123,7 @@ spec:
                   properties:
                     type:
                       description: ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed;
-                        with an output also ModelDelivered, and Warnings if there are any.
+                        with an output also ModelDelivered, with a queue Queued, and Warnings if there are any.
                       maxLength: 63
                       minLength: 1
                       type: string

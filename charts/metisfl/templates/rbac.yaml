@@ -27,6 +27,29 @@ roleRef:
 subjects:
   - {{ toYaml $subject | nindent 4 | trim }}
 {{- end }}
+{{- if .Values.rbac.queues }}
+{{- $queues := printf "%s%s-queues" $name (include "metisfl.suffix" .) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $queues | quote }}
+  labels: {{- $labels | nindent 4 }}
+rules:
+{{ include "metisfl.queueRules" . }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $queues | quote }}
+  labels: {{- $labels | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $queues | quote }}
+subjects:
+  - {{ toYaml $subject | nindent 4 | trim }}
+{{- end }}
 {{- else }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -36,6 +59,7 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 rules:
 {{ include "metisfl.rules" . }}
+{{ include "metisfl.queueRules" . }}
 # To watch namespaces and resource types that are created or deleted.
 - apiGroups: [""]
   resources: [namespaces]

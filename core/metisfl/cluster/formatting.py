@@ -38,6 +38,7 @@ def main_condition(federation: Json) -> str:
         ("Failed", "True"),
         ("Complete", "True"),
         ("Suspended", "True"),
+        ("Queued", "True"),
         ("ControllerAvailable", "False"),
         ("Progressing", "False"),
     ):
@@ -90,6 +91,7 @@ def details(federation: Json) -> list[str]:
         "endpoint": status.get("endpoint", ""),
         "groups": ", ".join(_groups(federation)),
         "parent": federation["spec"].get("parent", {}).get("federation", ""),
+        "queue": "" if holds(federation, "Queued") else condition(federation, "Queued").get("message", ""),
         "output": condition(federation, "ModelDelivered").get("message", ""),
     }
     width = max(len(name) for name in facts)

@@ -131,6 +131,7 @@ def _printer_columns() -> list[dict[str, Any]]:
         column("Metric", ".status.metrics[0].value"),
         column("Reason", _condition("Progressing", "reason")),
         column("Age", ".metadata.creationTimestamp", "date"),
+        column("Queue", _condition("Queued", "reason"), wide=True),
         column("Protocol", ".spec.protocol.type", wide=True),
         column("Rule", ".spec.aggregation.rule", wide=True),
     ]

@@ -108,6 +108,11 @@ class FederationSpec(SpecModel):
     """Name of the manager responsible for this object. With any value other than the default, such as
     example.org/dispatcher, this operator ignores the object and does not update its status."""
 
+    start_deadline_seconds: Annotated[int, Field(ge=1, le=31_536_000)] | None = None
+    """In a cluster: the federation fails, and all its pods are stopped, if its first round has not begun within this
+    time. A federation without rounds must have ended by then. The time starts again after a suspension, an admission
+    from a queue, and `metisfl retry`."""
+
     ttl_seconds_after_finished: Annotated[int, Field(ge=0, le=31_536_000)] | None = None
     """Time after the end of the federation at which the controller's pod and Services are deleted. The Federation and
     its volume are kept. Remove or raise this value to start the controller again, for example to fetch the model."""

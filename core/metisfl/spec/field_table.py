@@ -85,6 +85,7 @@ ROWS: tuple[Row, ...] = (
     *_rows("learner", "sameCode withholdModel", NOTHING, OWN, IGNORED),
     Row("managedBy", VALUE, NOT_AT_SITES, IGNORED),
     Row("suspend", NOTHING, NOT_AT_SITES, IGNORED),
+    Row("startDeadlineSeconds", NOTHING, OWN, IGNORED),
     Row("ttlSecondsAfterFinished", NOTHING, NOT_AT_SITES, IGNORED),
     # The operator sets a group's when the parent continues after its end.
     Row("retryRequestedAt", NOTHING, OWN, NEEDS_A_RUN),

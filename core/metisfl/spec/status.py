@@ -42,6 +42,9 @@ class ConditionType(StrEnum):
     """Learners and the controller authenticate each other, and traffic is encrypted."""
     SUSPENDED = "Suspended"
     """spec.suspend is true: no pods run, and the volume is kept."""
+    QUEUED = "Queued"
+    """The federation waits for Kueue, and its pods are stopped. The reason is then usually Kueue's own, such
+    as Pending or Preempted. Only set with the label kueue.x-k8s.io/queue-name."""
     MODEL_DELIVERED = "ModelDelivered"
     """All requested models have been copied to spec.output. Only set if there is an output."""
     WARNINGS = "Warnings"
@@ -64,7 +67,7 @@ class Condition(StatusModel):
 
     type: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed; with an output also
-    ModelDelivered, and Warnings if there are any."""
+    ModelDelivered, with a queue Queued, and Warnings if there are any."""
 
     status: ConditionStatus
     """Whether the condition is true."""

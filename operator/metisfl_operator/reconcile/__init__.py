@@ -61,5 +61,7 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   read it.
 - The model key: a Secret that the user creates. The sites choose the key; the operator only checks that it exists, and
   mounts it in the learners' pods.
-- `.status`: the Federation. Each pass rebuilds it from what it observes, so nothing depends on it.
+- Whether the federation uses a queue, and the nodes that Kueue has assigned: the annotation `metisfl.dev/placement` of
+  the controller's ConfigMap (`metisfl_operator.kueue`).
+- `.status`: the Federation. Each pass rebuilds it from what it observes. Only `start_deadline.py` depends on it.
 """

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from metisfl.api import LearnerDocument
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.evictions import repeated_evictions
 from metisfl_operator.reconcile.family import group_problems
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
@@ -19,7 +20,7 @@ _TELLING_CHARACTERS = 40
 
 def component_problems(situation: Situation, component: str, *, evaluators: bool = False) -> list[Problem]:
     """Problems of the pods and workloads of a component, either of evaluators or of all others. Connected learners have
-    none. If there are only evaluators, they count as both."""
+    none, unless they are evicted again and again. If there are only evaluators, they count as both."""
     evaluators = evaluators or (component == names.LEARNER and situation.federation.spec.evaluates_only)
     observed, owner, document = situation.observed, situation.owner, situation.document
     learners: Sequence[LearnerDocument] = ()
@@ -29,11 +30,14 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
     evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
     found: list[Problem | None] = []
     with_problems: set[str] = set()
+    evicted = {problem.subject: problem for problem in repeated_evictions(situation)}
     for pod in observed.pods_of(component):
         learner = pods.learner_id(pod, owner.name)
-        if learner in at_work or (_group_of(pod) in evaluating) != evaluators:
+        if (_group_of(pod) in evaluating) != evaluators:
             continue
-        problem = pods.pod_problem(pod, observed.events_of(pod))
+        problem = evicted.get(pods.name_of(pod))
+        if problem is None and learner not in at_work:
+            problem = pods.pod_problem(pod, observed.events_of(pod)) or pods.not_scheduled(pod, situation.now)
         if problem:
             with_problems.add(learner)
         found.append(problem)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from datetime import datetime
 
 from metisfl.api import FederationState
@@ -16,23 +15,17 @@ from metisfl_operator import names
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.component_problems import causes_of_failure, component_problems, first
 from metisfl_operator.reconcile.ending import Ending
+from metisfl_operator.reconcile.evictions import eviction_warnings
 from metisfl_operator.reconcile.lifecycle import Lifecycle
+from metisfl_operator.reconcile.problem import Judgement
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.situation import Situation
 
 _SHOWN_CAUSES = 5
 _SHOWN_WARNINGS = 20
-_NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES)
+_NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES, Reason.SITES_AWAY)
+_OWN_WARNINGS = (f"{Reason.EVICTED} ", f"{Reason.QUEUE_IGNORED}:")
 _BEFORE_TRAINING = (FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
-
-
-@dataclass(frozen=True)
-class Judgement:
-    """A condition without generation and time."""
-
-    holds: bool
-    reason: str
-    message: str
 
 
 def conditions(situation: Situation) -> list[Condition]:
@@ -45,6 +38,7 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.PROGRESSING: _progressing(situation, controller, learners),
         ConditionType.SECURED: _secured(situation),
         ConditionType.SUSPENDED: _suspended(situation),
+        **({ConditionType.QUEUED: situation.queued} if situation.queued else {}),
     }
     stated = [dated(kind, judgement, situation) for kind, judgement in judged.items()]
     return [*stated, *_delivered(situation), *_warnings(situation), *_outcome(situation)]
@@ -89,6 +83,10 @@ def _controller_available(situation: Situation) -> Judgement:
     observed, owner = situation.observed, situation.owner
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "Suspended: the controller is scaled to zero and its volume is kept")
+    if situation.stage is Lifecycle.QUEUED:
+        return Judgement(False, Reason.QUEUED, _in_queue(situation))
+    if situation.stage is Lifecycle.NOT_STARTED:
+        return Judgement(False, Reason.FAILED, "The controller is scaled to zero, because the federation did not start")
     if situation.stage is Lifecycle.EXPIRED:
         ttl = situation.federation.spec.ttl_seconds_after_finished
         return Judgement(False, Reason.EXPIRED, f"Removed {ttl} seconds after the end; the volume is kept")
@@ -103,9 +101,17 @@ def _controller_available(situation: Situation) -> Judgement:
     return Judgement(False, Reason.STARTING, "The controller's pod is starting")
 
 
+def _in_queue(situation: Situation) -> str:
+    limited = situation.previous.start_time and situation.federation.spec.termination.max_duration_seconds
+    advice = "; this time counts towards maxDurationSeconds, but not towards maxActiveSeconds" if limited else ""
+    return f"{situation.queued.message if situation.queued else 'Queued'}{advice}"
+
+
 def _learners_ready(situation: Situation) -> Judgement:
     if not situation.stage.learners_run:
-        why = "while suspended" if situation.stage is Lifecycle.SUSPENDED else "after the end"
+        why = {Lifecycle.SUSPENDED: "while suspended", Lifecycle.QUEUED: "while queued"}.get(
+            situation.stage, "after the end"
+        )
         return Judgement(False, Reason.SCALED_DOWN, f"Learners are scaled to zero {why}")
     count = f"{situation.connected} of {situation.learners} learners are connected"
     problems = component_problems(situation, names.LEARNER)
@@ -122,10 +128,23 @@ def _learners_ready(situation: Situation) -> Judgement:
     if situation.connected + len(situation.absent) < situation.learners:
         return Judgement(False, Reason.STARTING, count)
     if situation.absent:
-        groups = ", ".join(situation.absent)
-        advice = f"give each site its bundle: metisfl bundle {situation.owner.name} --group {situation.absent[0]}"
-        return Judgement(False, Reason.WAITING_FOR_SITES, f"{count}; no learner has joined from {groups}; {advice}")
+        return _absent_sites(situation, count)
     return Judgement(True, Reason.ALL_CONNECTED, count)
+
+
+def _absent_sites(situation: Situation, count: str) -> Judgement:
+    """Only the controller knows which sites have joined before."""
+    if situation.document is None and situation.previous.start_time is not None:
+        return Judgement(False, Reason.STARTING, count)
+    away = situation.away
+    states = [f"{each.id} has joined before and is now {(each.state or 'away').lower()}" for each in away]
+    words = [count, *shortened(states, _SHOWN_CAUSES)]
+    if not (new := [group for group in situation.absent if all(each.group != group for each in away)]):
+        return Judgement(False, Reason.SITES_AWAY, "; ".join(words))
+    advice = f"give each site its bundle: metisfl bundle {situation.owner.name} --group {new[0]}"
+    return Judgement(
+        False, Reason.WAITING_FOR_SITES, "; ".join([*words, f"no learner has joined from {', '.join(new)}", advice])
+    )
 
 
 def _progressing(situation: Situation, controller: Judgement, learners: Judgement) -> Judgement:
@@ -135,6 +154,9 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         return Judgement(False, worst.reason, "; ".join(problem.message for problem in situation.refused))
     if situation.stage is Lifecycle.SUSPENDED:
         return Judgement(False, Reason.SUSPENDED, "spec.suspend is true")
+    if situation.stage is Lifecycle.QUEUED:
+        is_unusable = situation.queued is not None and situation.queued.reason == Reason.QUEUE_UNUSABLE
+        return Judgement(False, Reason.QUEUE_UNUSABLE if is_unusable else Reason.QUEUED, _in_queue(situation))
     if situation.stage is not Lifecycle.RUNNING:
         failed = find(_outcome(situation), ConditionType.FAILED)
         if failed and failed.status == ConditionStatus.TRUE:
@@ -144,7 +166,7 @@ def _progressing(situation: Situation, controller: Judgement, learners: Judgemen
         if controller.reason == Reason.STARTING:
             return Judgement(True, Reason.WAITING_FOR_CONTROLLER, controller.message)
         return Judgement(False, controller.reason, controller.message)
-    if document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM:
+    if learners.reason == Reason.EVICTED or (document.state in _BEFORE_TRAINING and learners.reason not in _NO_PROBLEM):
         return Judgement(False, learners.reason, learners.message)
     unit = situation.federation.spec.protocol.type.unit
     total = f" of {document.max_rounds}" if document.max_rounds else ""
@@ -199,10 +221,15 @@ def _warnings(situation: Situation) -> list[Condition]:
     """Warnings, if there are any. If the controller does not respond, its last report is used."""
     if situation.document is None:
         previous = find(situation.previous.conditions, ConditionType.WARNINGS)
-        return [previous] if previous else []
-    lines = shortened(
-        warning_lines(situation.document.warnings), _SHOWN_WARNINGS, f": metisfl ui {situation.owner.name}"
-    )
+        lines = (
+            [line for line in previous.message.splitlines() if not line.startswith(_OWN_WARNINGS)] if previous else []
+        )
+    else:
+        more = f": metisfl ui {situation.owner.name}"
+        lines = shortened(warning_lines(situation.document.warnings), _SHOWN_WARNINGS, more)
+    lines += eviction_warnings(situation)
+    if situation.queued and situation.queued.reason == Reason.QUEUE_IGNORED:
+        lines.append(f"{Reason.QUEUE_IGNORED}: {situation.queued.message}")
     reported = Judgement(True, Reason.WARNINGS_REPORTED, "\n".join(lines))
     return [dated(ConditionType.WARNINGS, reported, situation)] if lines else []
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl_operator import names
+from metisfl_operator.kueue.placement import Placement
 from metisfl_operator.reconcile.editions import Rollout
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
 from metisfl_operator.reconcile.lifecycle import Lifecycle
@@ -57,10 +58,13 @@ def desired(
     stage: Lifecycle,
     observed: Observed | None = None,
     rollout: Rollout | None = None,
+    placement: Placement | None = None,
 ) -> Desired:
     rollout = rollout or Rollout()
     controller, edition = federation.spec.controller, rollout.edition
-    annotations = rollout.annotations | fields_annotation(federation.spec)
+    annotations = (
+        rollout.annotations | fields_annotation(federation.spec) | (placement.annotations if placement else {})
+    )
     configuration = config_map(owner, controller_config(federation, owner), plan, annotations)
     manifests = [configuration]
     if edition.source is not None and edition.source.copy is not None:
@@ -91,7 +95,10 @@ def desired(
         manifests += claims
         if not blocked_by_claims(claims, observed):
             manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else awaited, edition))
-    manifests += group_federations(owner, federation, plan, edition)
+    for below in group_federations(owner, federation, plan, edition):
+        manifests.append({**below, "spec": {**below["spec"], "suspend": True}} if stage.suspends_groups else below)
+    if placement is not None:
+        manifests = [placement.applied_to(manifest) for manifest in manifests]
     class_conflicts = [problem for manifest in manifests if (problem := class_conflict(manifest, observed))]
     return Desired(
         [stamped(fit_to_existing(manifest, observed)) for manifest in manifests],

@@ -23,9 +23,12 @@ _QUIET = {
     Reason.DELIVERING,
     Reason.NOTHING_TO_DELIVER,
     Reason.MUTUAL_TLS,
+    Reason.RELEASING_QUOTA,
+    Reason.NO_QUOTA_NEEDED,
 }
 _ENDS = {Reason.COMPLETED, Reason.FAILED}
 _EXPECTED = {Reason.SUSPENDED, Reason.EXPIRED, Reason.SERVING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES}
+_EXPECTED |= {Reason.QUEUED, Reason.ADMITTED, Reason.SITES_AWAY}
 
 
 @dataclass(frozen=True)
@@ -80,7 +83,7 @@ def _is_not_reported(condition: Condition) -> bool:
 
 
 def _kind(condition: Condition) -> str:
-    if condition.type in (ConditionType.FAILED, ConditionType.WARNINGS):
+    if condition.type in (ConditionType.FAILED, ConditionType.WARNINGS) or condition.reason == Reason.QUEUE_UNUSABLE:
         return WARNING
     if condition.status == ConditionStatus.TRUE or condition.reason in _EXPECTED:
         return NORMAL

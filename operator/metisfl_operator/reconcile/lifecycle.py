@@ -11,17 +11,24 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 
 
 class Lifecycle(Enum):
-    """RUNNING: controller and learners. FINISHED: only the controller. SUSPENDED and EXPIRED: no pods, and the volume
-    is kept."""
+    """RUNNING: controller and learners. FINISHED: only the controller. All others: no pods, and the volume is
+    kept. NOT_STARTED: spec.startDeadlineSeconds has passed."""
 
     RUNNING = "running"
     SUSPENDED = "suspended"
+    QUEUED = "queued"
+    NOT_STARTED = "not started"
     FINISHED = "finished"
     EXPIRED = "expired"
 
     @property
     def controller_replicas(self) -> int:
         return 1 if self in (Lifecycle.RUNNING, Lifecycle.FINISHED) else 0
+
+    @property
+    def suspends_groups(self) -> bool:
+        """Whether the federations behind aggregators must stop, although neither the spec nor an end tells them to."""
+        return self in (Lifecycle.QUEUED, Lifecycle.NOT_STARTED)
 
     @property
     def learners_run(self) -> bool:

@@ -53,6 +53,8 @@ class Observed:
     """For the federation behind an aggregator: the status of its parent."""
     pods_below: list[Manifest] = field(default_factory=list)
     """The pods of the federations behind its aggregators, on all levels."""
+    evictions: list[Manifest] = field(default_factory=list)
+    """The events about evictions of its pods, also of those that have been replaced."""
 
     def child(self, kind: str, name: str) -> Manifest | None:
         return self.children.get((kind, name))
@@ -97,7 +99,22 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
         token,
         read_status(parent) if parent else None,
         _pods_of_groups(kube, owner.namespace, groups),
+        _evictions(kube, owner, children),
     )
+
+
+def _evictions(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest]) -> list[Manifest]:
+    running = {
+        name for (kind, name), child in children.items() if kind == "StatefulSet" and child["spec"].get("replicas")
+    }
+    return [
+        event
+        for event in (
+            kube.list("Event", owner.namespace, fields="reason=Evicted,involvedObject.kind=Pod") if running else ()
+        )
+        if event["involvedObject"]["name"].rpartition("-")[0] in running
+        and event["metadata"]["creationTimestamp"] >= owner.created
+    ]
 
 
 def _pods_of_groups(kube: Kube, namespace: str, groups: Iterable[str]) -> list[Manifest]:

@@ -32,6 +32,7 @@ _VOLUME_EVENTS = {"FailedMount", "FailedAttachVolume"}
 _REJECTION_EVENTS = {"FailedCreate"}
 _VOLUME_PATIENCE = timedelta(seconds=10)
 """How long mounting a volume must fail before it is reported. On a busy node, the first attempt often fails."""
+_SCHEDULER_PATIENCE = timedelta(seconds=30)
 _MAX_WORDS = 600
 
 
@@ -66,7 +67,11 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     """
     if "deletionTimestamp" in pod["metadata"]:
         return None
+    if pod.get("status", {}).get("reason") == "Evicted":
+        return _container_problem(pod, Reason.EVICTED, f"evicted: {pod['status'].get('message', '')}")
     scheduled = _condition(pod, "PodScheduled")
+    if scheduled.get("reason") == "SchedulerError":
+        return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
     if scheduled.get("status") == "False" and scheduled.get("reason") == "Unschedulable":
         return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "not scheduled yet"))
     for status in pod.get("status", {}).get("initContainerStatuses", []):
@@ -79,6 +84,23 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     if not _runs(pod):
         return _of_volumes(pod, [event for event in events if event.get("reason") in _VOLUME_EVENTS])
     return None
+
+
+def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
+    """The problem of a pod that has waited for a scheduler to look at it. Kubernetes reports no error for that."""
+    spec, meta = pod.get("spec", {}), pod["metadata"]
+    if spec.get("nodeName") or "deletionTimestamp" in meta or "creationTimestamp" not in meta:
+        return None
+    if now - datetime.fromisoformat(meta["creationTimestamp"]) < _SCHEDULER_PATIENCE:
+        return None
+    if gates := [gate["name"] for gate in spec.get("schedulingGates", ())]:
+        return _container_problem(pod, Reason.NOT_SCHEDULED, f"waits for the scheduling gate {', '.join(gates)}")
+    if _condition(pod, "PodScheduled").get("status") == "True":
+        return None
+    scheduler = spec.get("schedulerName", "default-scheduler")
+    return _container_problem(
+        pod, Reason.NOT_SCHEDULED, f"the scheduler {scheduler} has not looked at it; does it run?"
+    )
 
 
 def workload_rejection(workload: Manifest, events: Iterable[Manifest]) -> Problem | None:
@@ -125,8 +147,8 @@ def _of_volumes(pod: Manifest, failures: list[Manifest]) -> Problem | None:
     and the last failure, because after the last one the pod may be pulling its image, which can take long."""
     if not failures:
         return None
-    latest = max(failures, key=_last_seen)
-    if _last_seen(latest) - min(map(_first_seen, failures)) < _VOLUME_PATIENCE:
+    latest = max(failures, key=last_seen)
+    if last_seen(latest) - min(map(_first_seen, failures)) < _VOLUME_PATIENCE:
         return None
     return _container_problem(pod, Reason.VOLUME_UNAVAILABLE, latest.get("message", ""))
 
@@ -137,7 +159,7 @@ def _first_seen(event: Manifest) -> datetime:
     return datetime.fromisoformat(stamp)
 
 
-def _last_seen(event: Manifest) -> datetime:
+def last_seen(event: Manifest) -> datetime:
     last = (event.get("series") or {}).get("lastObservedTime") or event.get("lastTimestamp")
     return datetime.fromisoformat(last) if last else _first_seen(event)
 

@@ -1,4 +1,4 @@
-"""A problem of an object."""
+"""A problem of an object, and the content of a condition."""
 
 from __future__ import annotations
 
@@ -18,3 +18,12 @@ class Problem:
     @property
     def message(self) -> str:
         return f"{self.subject}: {self.words}"
+
+
+@dataclass(frozen=True)
+class Judgement:
+    """A condition without generation and time."""
+
+    holds: bool
+    reason: str
+    message: str

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import partial
 
 from metisfl.federation.partitions import PartitionPlan, PlanError
 from metisfl.spec import KIND, Federation, SpecError, parse_federation
@@ -16,6 +17,9 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.kueue.admission import Admission, Gate
+from metisfl_operator.kueue.pod_sets import pod_sets
+from metisfl_operator.reconcile import start_deadline
 from metisfl_operator.reconcile.adoption import adopt
 from metisfl_operator.reconcile.announcements import Announcements
 from metisfl_operator.reconcile.apply import apply, stop_pods
@@ -30,10 +34,11 @@ from metisfl_operator.reconcile.conditions import blocked, find
 from metisfl_operator.reconcile.desired import Desired, desired, plan_for
 from metisfl_operator.reconcile.earlier_model import earlier_model_problem
 from metisfl_operator.reconcile.editions import rollout
+from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
 from metisfl_operator.reconcile.family import following_parent
 from metisfl_operator.reconcile.kept_logs import keep_logs
-from metisfl_operator.reconcile.lifecycle import lifecycle
+from metisfl_operator.reconcile.lifecycle import Lifecycle, lifecycle
 from metisfl_operator.reconcile.model_key import model_key_problem
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, observe, read_status
@@ -135,18 +140,21 @@ class Reconciler:
             self._report_blocked(owner, manifest, Reason.INVALID_SPEC, fixed)
             raise InvalidFederationError("; ".join(fixed))
         previous = read_status(manifest)
-        self._report(owner, previous, self._reconcile(owner, federation, observed, previous))
+        self._report(owner, previous, self._reconcile(owner, manifest, federation, observed, previous))
 
     def _reconcile(
-        self, owner: Owner, federation: Federation, observed: Observed, previous: FederationStatus
+        self, owner: Owner, manifest: Manifest, federation: Federation, observed: Observed, previous: FederationStatus
     ) -> FederationStatus:
+        previous = start_deadline.checked(federation, observed.document, previous, self.now())
+        if start_deadline.has_passed(previous):
+            observed = replace(observed, document=None, address=None, no_answer="")
         pods = rollout(self.kube, owner, federation, observed, previous, self.now())
         observed, previous = pods.current(observed, previous)
         observed, previous = following_parent(federation, observed, previous, pods.edition.continue_before)
         stage = lifecycle(federation, observed.document, previous, self.now())
-        if not stage.learners_run:
-            keep_logs(self.kube, owner, observed)
-        wanted, refused = Desired([], 0, {}), []
+        if start_deadline.has_passed(previous) and stage is not Lifecycle.SUSPENDED:
+            stage = Lifecycle.NOT_STARTED
+        wanted, refused, admission = Desired([], 0, {}), [], Admission()
         if stage.learners_run and (waiting := earlier_model_problem(self.kube, owner, federation, observed, previous)):
             pods, refused = replace(pods, held=True), [waiting]
         if stage.learners_run and (missing := model_key_problem(self.kube, owner, federation)):
@@ -157,7 +165,15 @@ class Reconciler:
         except PlanError as error:
             refused.append(Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error)))
         else:
-            wanted = desired(federation, owner, self.settings, plan, stage, observed, pods)
+            needs = partial(pod_sets, owner, federation, self.settings, plan, pods.edition)
+            ending = Ending.of(observed.document, previous)
+            gate = Gate(self.kube, owner, manifest, observed, needs, self.now())
+            obstacles, complete = refused if pods.held else [], bool(ending and ending.complete)
+            admission = gate.admission(stage, obstacles, complete=complete, continuing=pods.continuing)
+            stage = Lifecycle.QUEUED if admission.waits else stage
+            if not stage.learners_run:
+                keep_logs(self.kube, owner, observed)
+            wanted = desired(federation, owner, self.settings, plan, stage, observed, pods, admission.placement)
             if problem := self._adopt(owner, federation, observed, plan):
                 refused.append(problem)
             else:
@@ -172,6 +188,7 @@ class Reconciler:
             self.now(),
             refused,
             wanted.short_of_partitions,
+            admission.queued,
         )
         return previous if self._keeps_status(owner, observed, previous) else status_of(situation)
 

@@ -13,7 +13,7 @@ from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
-from metisfl_operator.reconcile.problem import Problem
+from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.resources.expose import exposed
 from metisfl_operator.resources.metadata import Owner
 
@@ -32,6 +32,8 @@ class Situation:
     now: datetime
     refused: list[Problem] = field(default_factory=list)
     short_of_partitions: dict[str, int] = field(default_factory=dict)
+    queued: Judgement | None = None
+    """The condition Queued, if the federation names a queue."""
 
     @property
     def document(self) -> FederationDocument | None:
@@ -51,6 +53,12 @@ class Situation:
     def absent(self) -> list[str]:
         """External groups without a connected learner."""
         return [name for name, count in self._external().items() if not count]
+
+    @property
+    def away(self) -> list[LearnerDocument]:
+        """The learners of these groups that have joined before."""
+        absent = self.absent
+        return [each for each in self._members if each.group in absent and (each.last_seen or each.contributions)]
 
     @property
     def learners(self) -> int:

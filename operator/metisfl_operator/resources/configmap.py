@@ -19,6 +19,7 @@ _AGGREGATOR_POD_FIELDS = AggregatorSpec.model_fields.keys() - AGGREGATOR_SHAPE
 _OPERATOR_FIELDS: dict[str, Any] = {
     "suspend": True,
     "retry_requested_at": True,
+    "start_deadline_seconds": True,
     "ttl_seconds_after_finished": True,
     "learner": {"source_ref": True},
     "controller": {"protect_from_eviction", "aggregator_resources", "expose", "source_ref", *_POD_FIELDS},

@@ -1,0 +1,57 @@
+"""The pods that a federation asks quota for, by the name of their pod set. Pure.
+
+The sets are `controller`, `learners-GROUP`, and `aggregators-GROUP-LEVEL`. Those of a group with aggregators count the
+pods of all federations behind them. External groups have none.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from metisfl.federation.groups import AGGREGATORS, LEARNERS, groups_of
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.spec import Federation
+from metisfl_operator.names import CONTROLLER
+from metisfl_operator.resources.controller import controller_set
+from metisfl_operator.resources.edition import Edition
+from metisfl_operator.resources.learners import learner_set
+from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.settings import Settings
+
+_MAX_LEVELS = 8
+
+
+def of_learners(group: str) -> str:
+    return f"learners-{group}"
+
+
+def names_in_parent(group: str) -> dict[str, str]:
+    """For each pod set of a federation behind an aggregator of `group`, the parent's set that counts its pods."""
+    deeper = {f"aggregators-{AGGREGATORS}-{n}": f"aggregators-{group}-{n + 1}" for n in range(1, _MAX_LEVELS)}
+    learners = {of_learners(members): of_learners(group) for members in (LEARNERS, AGGREGATORS)}
+    return {CONTROLLER: f"aggregators-{group}-1", **learners, **deeper}
+
+
+def pod_sets(
+    owner: Owner, federation: Federation, settings: Settings, plan: PartitionPlan, edition: Edition
+) -> list[Manifest]:
+    """As in `spec.podSets` of a Workload."""
+    found = [_pod_set(CONTROLLER, controller_set(owner, federation, settings, 1, edition))]
+    aggregators = groups_of(federation, plan)
+    for group in federation.spec.learner_groups:
+        count = group.pods if group.evaluates_only else min(group.pods, plan.room(group.name))
+        if group.external or not count:
+            continue
+        if group.aggregator is None:
+            learners = learner_set(owner, federation, group, settings, count, edition)
+            found.append(_pod_set(of_learners(group.name), learners))
+            continue
+        below, renamed = aggregators[f"{group.name}-0"], names_in_parent(group.name)
+        its_owner = replace(owner, name=below.metadata.name)
+        for each in pod_sets(its_owner, below, settings, PartitionPlan.of(below.spec), edition):
+            found.append({**each, "name": renamed[each["name"]], "count": each["count"] * count})
+    return found
+
+
+def _pod_set(name: str, stateful_set: Manifest) -> Manifest:
+    return {"name": name, "count": stateful_set["spec"]["replicas"], "template": stateful_set["spec"]["template"]}

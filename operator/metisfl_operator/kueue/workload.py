@@ -1,0 +1,158 @@
+"""Kueue's Workload (v1beta2): how it is built, what its status means, and what its owner writes there. Pure."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import datetime
+
+from metisfl.spec import API_GROUP
+from metisfl_operator import names
+from metisfl_operator.resources.metadata import Manifest, Owner, digest, metadata
+
+WORKLOAD = "Workload"
+KUEUE = "kueue.x-k8s.io"
+MAX_POD_SETS = 18
+
+_REQUEST = f"{API_GROUP}/request"
+_SCHEDULING = ("nodeSelector", "affinity", "tolerations", "priorityClassName", "runtimeClassName")
+_REQUEUED_AT_ONCE = ("Preempted", "NodeFailures")
+"""After other evictions, Kueue decides when the Workload returns to the queue."""
+
+
+def name_of(owner: Owner) -> str:
+    """With a part of the UID, so that a federation never gets the admission of an earlier one with its name."""
+    return f"federation-{owner.name}-{owner.uid[:5]}"
+
+
+def build(owner: Owner, queue: str, pod_sets: list[Manifest], priority: Manifest) -> Manifest:
+    labels = {names.LABEL_FEDERATION: owner.name, f"{KUEUE}/job-uid": owner.uid}
+    meta = {**metadata(owner, name_of(owner), labels), "annotations": {_REQUEST: _request(queue, pod_sets)}}
+    spec = {"queueName": queue, "podSets": pod_sets, **priority}
+    return {"apiVersion": f"{KUEUE}/v1beta2", "kind": WORKLOAD, "metadata": meta, "spec": spec}
+
+
+def _request(queue: str, pod_sets: list[Manifest]) -> str:
+    """A digest of what quota and flavours depend on. Other changes, such as a new image, keep the admission."""
+
+    def needs(pod: Manifest) -> object:
+        containers = [*pod.get("initContainers", ()), *pod["containers"]]
+        resources = [(each.get("resources"), each.get("restartPolicy")) for each in containers]
+        return resources, [pod.get(key) for key in _SCHEDULING]
+
+    return digest([queue, sorted((each["name"], each["count"], needs(each["template"]["spec"])) for each in pod_sets)])
+
+
+@dataclass(frozen=True)
+class Workload:
+    """One that exists. The methods that return a manifest give a merge patch of its status."""
+
+    manifest: Manifest
+
+    @property
+    def spec(self) -> Manifest:
+        spec: Manifest = self.manifest["spec"]
+        return spec
+
+    @property
+    def status(self) -> Manifest:
+        return self.manifest.get("status") or {}
+
+    def condition(self, kind: str) -> Manifest:
+        return next((each for each in self.status.get("conditions", ()) if each["type"] == kind), {})
+
+    def holds(self, kind: str) -> bool:
+        return self.condition(kind).get("status") == "True"
+
+    @property
+    def has_quota(self) -> bool:
+        return self.holds("QuotaReserved") and not self.holds("Finished")
+
+    @property
+    def is_admitted(self) -> bool:
+        is_stopped = self.holds("Evicted") or not self.spec.get("active", True)
+        return self.has_quota and self.holds("Admitted") and bool(self.status.get("admission")) and not is_stopped
+
+    @property
+    def admission(self) -> str:
+        """Identifies the present admission."""
+        return digest(
+            [
+                self.manifest["metadata"]["uid"],
+                self.status["admission"],
+                self.condition("Admitted").get("lastTransitionTime"),
+            ]
+        )
+
+    def serves(self, queue: str, pod_sets: list[Manifest]) -> bool:
+        """Whether it is for these pods. Kueue allows no change while quota is reserved, and Finished is final."""
+        meta = self.manifest["metadata"]
+        is_over = self.holds("Finished") or "deletionTimestamp" in meta
+        return not is_over and meta.get("annotations", {}).get(_REQUEST) == _request(queue, pod_sets)
+
+    def why_waiting(self) -> tuple[str, str]:
+        """Kueue's reason and message."""
+        if not self.spec.get("active", True):
+            cause = self.condition("Evicted").get("message") or "spec.active is false"
+            return "Deactivated", f"{cause}; delete Workload {self.manifest['metadata']['name']} to queue again"
+        evicted = self.condition("Evicted") if self.holds("Evicted") else {}
+        if self.has_quota and not evicted:
+            checks = [each for each in self.status.get("admissionChecks", ()) if each.get("state") != "Ready"]
+            waits = "; ".join(
+                f"admission check {each['name']}: {each.get('message') or each.get('state')}" for each in checks
+            )
+            return "UnsatisfiedAdmissionChecks", waits or "quota is reserved, and Kueue has not admitted it yet"
+        pending = {} if self.has_quota else self.condition("QuotaReserved")
+        messages = dict.fromkeys(each["message"] for each in (evicted, pending) if each.get("message"))
+        reason = (evicted or pending).get("reason", "")
+        return (
+            reason if re.fullmatch("[A-Za-z][A-Za-z0-9]{0,62}", reason) else "Pending",
+            "; ".join(messages) or "Kueue has not looked at it yet; if this lasts, check that Kueue runs",
+        )
+
+    def released(self, now: datetime) -> Manifest:
+        """After an eviction, once the pods are gone. Until then, the Workload that needs the quota waits."""
+        reason, message = (self.condition("Evicted").get(key, "") for key in ("reason", "message"))
+        patch = self._with(
+            now,
+            ("QuotaReserved", False, "Pending", message),
+            ("Admitted", False, "NoReservation", "The workload has no reservation"),
+            ("Requeued", reason in _REQUEUED_AT_ONCE, reason, message),
+            ("PodsReady", False, "WaitForStart", "The pods have been stopped"),
+        )
+        return {**patch, "status": {**patch["status"], "admission": None}}
+
+    def finished(self, now: datetime, *, complete: bool) -> Manifest:
+        return self._with(now, ("Finished", True, "Succeeded" if complete else "Failed", "The federation has ended"))
+
+    def with_readiness(self, now: datetime, *, ready: bool) -> Manifest | None:
+        """None if nothing changes. Kueue evicts a Workload whose pods do not become ready."""
+        before = self.condition("PodsReady").get("reason", "WaitForStart")
+        if self.condition("PodsReady") and self.holds("PodsReady") == ready:
+            return None
+        if ready:
+            reason = "Recovered" if before == "WaitForRecovery" else "Started"
+            return self._with(now, ("PodsReady", True, reason, "All pods are ready"))
+        reason = "WaitForRecovery" if self.holds("PodsReady") else "WaitForStart"
+        return self._with(now, ("PodsReady", False, reason, "Not all pods are ready"))
+
+    def patch(self, **parts: Manifest) -> Manifest:
+        """With the resource version, because Kueue writes to the same object."""
+        meta = {key: self.manifest["metadata"][key] for key in ("name", "namespace", "resourceVersion")}
+        return {"kind": WORKLOAD, "metadata": meta, **parts}
+
+    def _with(self, now: datetime, *changes: tuple[str, bool, str, str]) -> Manifest:
+        conditions = {each["type"]: each for each in self.status.get("conditions", ())}
+        for kind, holds, reason, message in changes:
+            is_same = self.condition(kind).get("status") == str(holds)
+            conditions[kind] = {
+                "type": kind,
+                "status": str(holds),
+                "reason": reason,
+                "message": message,
+                "observedGeneration": self.manifest["metadata"].get("generation", 0),
+                "lastTransitionTime": conditions[kind]["lastTransitionTime"]
+                if is_same
+                else f"{now:%Y-%m-%dT%H:%M:%SZ}",
+            }
+        return self.patch(status={"conditions": list(conditions.values())})

@@ -1,0 +1,55 @@
+"""Fails a federation that has not reached its first round within spec.startDeadlineSeconds. Pure.
+
+The operator decides this, because the controller's own pod may be the one that does not start. The times and the
+failure are kept in the conditions. If the status is lost, the federation gets the whole time again.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from metisfl.api import FederationDocument
+from metisfl.spec import Federation
+from metisfl.spec.status import MAX_MESSAGE_LENGTH, ConditionStatus, ConditionType, FederationStatus
+from metisfl_operator.reconcile.ending import Ending, without_ending
+from metisfl_operator.reconcile.reasons import Reason
+
+_STOPS = (ConditionType.SUSPENDED, ConditionType.QUEUED, ConditionType.COMPLETE, ConditionType.FAILED)
+
+
+def has_passed(status: FederationStatus) -> bool:
+    ending = Ending.of(None, status)
+    return ending is not None and ending.reason == Reason.START_DEADLINE_EXCEEDED
+
+
+def checked(
+    federation: Federation, document: FederationDocument | None, status: FederationStatus, now: datetime
+) -> FederationStatus:
+    """The last status, with the failure if the deadline has just passed."""
+    seconds, by_type = federation.spec.start_deadline_seconds, {each.type: each for each in status.conditions}
+    stops = [by_type[kind] for kind in _STOPS if kind in by_type]
+    has_started = status.start_time or (document and (document.start_time or document.state.final))
+    if seconds is None or has_started or federation.spec.suspend or ConditionType.FAILED not in by_type:
+        return status
+    if any(each.status == ConditionStatus.TRUE for each in stops):
+        return status
+    if now < max(each.last_transition_time for each in stops) + timedelta(seconds=seconds):
+        return status
+    causes = (by_type[kind].message for kind in (ConditionType.PROGRESSING, ConditionType.LEARNERS_READY))
+    message = f"The first round has not begun within {seconds} seconds: {'; '.join(dict.fromkeys(causes))}"
+    now = now.replace(microsecond=0)
+    failed = {
+        "status": ConditionStatus.TRUE,
+        "reason": Reason.START_DEADLINE_EXCEEDED.value,
+        "message": message[:MAX_MESSAGE_LENGTH],
+        "last_transition_time": now,
+    }
+    outcomes = [
+        by_type[ConditionType.COMPLETE].model_copy(
+            update={"reason": Reason.FAILED.value, "message": "The run has failed"}
+        ),
+        by_type[ConditionType.FAILED].model_copy(update=failed),
+    ]
+    return status.model_copy(
+        update={"conditions": [*without_ending(status).conditions, *outcomes], "completion_time": now}
+    )

@@ -1,0 +1,252 @@
+"""Federations in a queue of Kueue. After each test, its whole history is checked for pods outside of the quota."""
+
+import urllib.request
+
+import pytest
+
+from metisfl.api import FederationState
+from metisfl.cluster.formatting import details, state
+from tests.integration.operator import kueue
+from tests.integration.operator.conftest import CRDS
+from tests.integration.operator.kueue import PRIORITY, QUEUE, TOLERATION, Queue, has_quota
+from tests.integration.operator.world import FEDERATION, PODS
+from tests.waiting import eventually
+
+LEARNERS = PODS[:3]
+
+
+def test_without_kueue_the_label_causes_a_warning(world):
+    eventually(lambda: not kueue.served(world.space.server), "no Kueue")
+    world.federate()
+    world.space.patch("federations", "demo", {"metadata": {"labels": {QUEUE: "team"}}})
+    world.reconcile()
+    world.space.pods(*PODS)
+    assert "QueueIgnored: the label kueue.x-k8s.io/queue-name=team has no effect" in world.condition("Warnings")[2]
+    assert ("Warning", "QueueIgnored") in [event[:2] for event in world.space.events()]
+
+
+@pytest.fixture(scope="class")
+def installed(control_plane):
+    kueue.install(control_plane)
+    yield
+    for plural in kueue.KINDS:
+        control_plane.request("DELETE", f"{CRDS}/{plural}.kueue.x-k8s.io")
+    eventually(
+        lambda: "kueue.x-k8s.io" not in str(control_plane.request("GET", CRDS)["items"]).replace(QUEUE, ""), "no Kueue"
+    )
+
+
+@pytest.fixture
+def queue(installed, world, request):
+    made = Queue(world, restarts=getattr(request, "param", True))
+    yield made
+    made.check_history()
+    for pod in world.space.names("pods"):
+        if world.space.find("pods", pod):
+            world.space.patch("pods", pod, {"metadata": {"finalizers": None}})
+
+
+def nodes(queue, pod):
+    return queue.space.get("pods", pod)["spec"]["nodeSelector"]
+
+
+class TestWithKueue:
+    @pytest.mark.parametrize("queue", [False, True], ids=["one operator", "restarts"], indirect=True)
+    def test_admission_and_preemption(self, queue, world):
+        site = {"name": "site", "external": True, "maxLearners": 3}
+        queue.federate(learnerGroups=[*FEDERATION["spec"]["learnerGroups"], site])
+        queue.reconcile()
+        assert queue.counts() == {"controller": 1, "learners-a": 2, "learners-b": 1}
+        queue.says("insufficient unused quota for cpu", QuotaReserved=("False", "WaitingForQuota"))
+        queue.reconcile()
+        found = queue.space.get("federations", "demo")
+        assert state(found) == "Queued"
+        assert details(found)[0] == "demo: Queued: WaitingForQuota: Queue team: insufficient unused quota for cpu"
+        assert set(world.replicas().values()) == {0}
+
+        queue.run()
+        assert (nodes(queue, "demo-a-1"), nodes(queue, "demo-controller-0")) == ({"pool": "gpu"}, {"pool": "cpu"})
+        assert TOLERATION in queue.space.get("pods", "demo-b-0")["spec"]["tolerations"]
+        assert queue.condition("PodsReady") == ("True", "Started"), "although the external site is absent"
+        queue.space.pod_says("demo-b-0", state={"waiting": {}})
+        queue.reconcile()
+        assert queue.condition("PodsReady") == ("False", "WaitForRecovery")
+
+        queue.says("Preempted to accommodate a workload", Evicted=("True", "Preempted"))
+        queue.end_pods(*LEARNERS)
+        queue.reconcile()
+        assert has_quota(queue.workload)
+        queue.end_pods("demo-controller-0")
+        queue.until(lambda: not has_quota(queue.workload), "the quota is released")
+        assert "admission" not in queue.workload["status"]
+        assert queue.condition("Requeued") == ("True", "Preempted")
+        assert world.condition("Queued")[:2] == ("True", "Preempted")
+        assert world.status()["currentRound"] == 1
+
+        queue.admit("cpu")
+        queue.until(lambda: len(queue.space.names("pods")) == 4, "the pods start again")
+        assert nodes(queue, "demo-a-1") == {"pool": "cpu"}
+        assert queue.space.get("federations", "demo")["metadata"]["generation"] == 1
+
+    def test_a_suspended_federation_holds_no_quota(self, queue, world):
+        queue.start()
+        world.edit(suspend=True)
+        queue.reconcile()
+        assert world.condition("Queued")[:2] == ("False", "ReleasingQuota")
+        queue.end_pods()
+        queue.until(lambda: not queue.workloads(), "the Workload is deleted")
+        world.edit(suspend=False)
+        queue.until(queue.workloads, "a new Workload")
+        assert world.condition("Progressing")[:2] == ("False", "Queued")
+        queue.run()
+
+    def test_only_edits_that_need_other_quota_queue_again(self, queue, world):
+        queue.start(learner={**FEDERATION["spec"]["learner"], "partitions": 4})
+        first = queue.workload["metadata"]["uid"]
+        world.edit(termination={"maxRounds": 9}, learner={"parameters": {"a": "b"}})
+        queue.reconcile()
+        assert world.condition("Queued")[:2] == ("False", "Admitted")
+        world.edit(learnerGroups=[{"name": "a", "replicas": 3}])
+        queue.reconcile()
+        assert world.condition("Queued")[:2] == ("True", "Requeuing")
+        queue.end_pods()
+        queue.until(lambda: queue.workload["metadata"]["uid"] != first, "a new Workload")
+        assert queue.counts() == {"controller": 1, "learners-a": 3}
+        queue.label(QUEUE, "other")
+        queue.until(lambda: queue.workload["spec"]["queueName"] == "other", "the other queue")
+
+    @pytest.mark.parametrize(
+        ("ending", "reason", "finished", "edit"),
+        [
+            (FederationState.FAILED, "LearnersFailed", "Failed", {"retryRequestedAt": "1"}),
+            (FederationState.COMPLETE, "MaxRoundsReached", "Succeeded", {"termination": {"maxRounds": 9}}),
+        ],
+    )
+    def test_the_end_frees_the_quota_and_continuing_needs_it_again(self, queue, world, ending, reason, finished, edit):
+        queue.start()
+        world.controller.says(ending, reason=reason, completion_time=world.clock[0], committed_rounds=5)
+        queue.end_pods(*LEARNERS)
+        queue.until(lambda: queue.condition("Finished") == ("True", finished), "the Workload is finished")
+        assert "deletionTimestamp" not in queue.space.get("pods", "demo-controller-0")["metadata"]
+        world.edit(**edit)
+        queue.end_pods("demo-controller-0")
+        queue.until(lambda: "status" not in queue.workload, "a new Workload")
+        assert world.condition("Progressing")[:2] == ("False", "Queued")
+        queue.run()
+        assert world.condition("Progressing")[:2] == ("True", "Training")
+
+    def test_pods_stop_without_an_active_workload(self, queue, world):
+        queue.start()
+        queue.patch({"spec": {"active": False}})
+        queue.says("The workload is deactivated", Evicted=("True", "Deactivated"))
+        queue.end_pods()
+        queue.until(lambda: queue.condition("Requeued") == ("False", "Deactivated"), "the quota is released")
+        assert "to queue again" in world.condition("Queued")[2]
+        queue.patch({"spec": {"active": True}})
+        queue.run()
+        queue.patch({"metadata": {"labels": {"deleted-by": "user"}}})
+        queue.space.server.request("DELETE", f"{queue.path}/{queue.workload['metadata']['name']}")
+        queue.reconcile()
+        assert not queue.workloads()
+        queue.end_pods()
+        queue.until(queue.workloads, "a new Workload")
+
+    @pytest.mark.slow  # The garbage collector needs up to 30 seconds to learn of a new type.
+    def test_the_workload_is_deleted_with_its_federation(self, queue):
+        queue.start()
+        queue.patch({"metadata": {"labels": {"deleted-by": "user"}}})
+        queue.space.delete("federations", "demo")
+        eventually(lambda: not queue.workloads(), "the Workload is deleted", 120)
+
+    def test_groups_behind_aggregators_count_and_wait_with_their_parent(self, queue, world):
+        queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 2, "levels": [2]}}])
+        queue.until(lambda: len(queue.space.names("statefulsets")) == 6, "the groups exist")
+        assert queue.counts() == {"controller": 1, "aggregators-a-1": 1, "aggregators-a-2": 2, "learners-a": 4}
+        queue.admit()
+        queue.until(lambda: len(queue.space.names("pods")) == 8, "the pods start")
+        for pod in queue.space.names("pods"):
+            assert nodes(queue, pod) == {"pool": "gpu" if "learners" in pod else "cpu"}
+        last = "demo-a-0-groups-1-learners-1"
+        queue.space.patch("pods", last, {"metadata": {"finalizers": ["example.test/stopping"]}})
+        queue.says(Evicted=("True", "Preempted"))
+        queue.until(lambda: queue.space.names("pods") == [last], "the other pods are gone")
+        queue.reconcile()
+        assert has_quota(queue.workload)
+        queue.end_pods()
+        queue.until(lambda: not has_quota(queue.workload), "the quota is released")
+
+    def test_priorities_and_admissions_that_cannot_be_used(self, queue, world):
+        queue.federate()
+        queue.label(PRIORITY, "hihg")
+        queue.reconcile()
+        assert world.condition("Queued") == (
+            "True",
+            "QueueUnusable",
+            "Queue team: there is no WorkloadPriorityClass hihg",
+        )
+        queue.label(PRIORITY, None)
+        queue.reconcile()
+        queue.label(PRIORITY, "high")
+        queue.reconcile()
+        assert (queue.workload["spec"]["priority"], queue.workload["spec"]["priorityClassRef"]["name"]) == (100, "high")
+
+        def check(**update):
+            return [{"name": "nodes", "state": "Ready", "podSetUpdates": [{"name": "learners-b", **update}]}]
+
+        for admission, cause in (
+            ({"checks": check(nodeSelector={"pool": "x"})}, "both pool=gpu and pool=x"),
+            ({"topologyAssignment": {"levels": ["rack"]}}, "topology-aware"),
+            ({"flavour": "absent"}, "no ResourceFlavor absent"),
+        ):
+            queue.admit(**admission)
+            queue.reconcile()
+            assert world.condition("Progressing")[1] == "QueueUnusable"
+            assert cause in world.condition("Progressing")[2]
+            assert set(world.replicas().values()) == {0}
+        queue.admit(checks=check(annotations={"request": "r-1"}))
+        queue.until(lambda: queue.space.find("pods", "demo-b-0"), "the pods start")
+        assert queue.space.get("pods", "demo-b-0")["metadata"]["annotations"] == {"request": "r-1"}
+
+    def test_no_quota_is_taken_from_the_federation_that_has_the_initial_model(self, queue, world):
+        queue.space.create("federations", FEDERATION | {"metadata": {"name": "earlier", "labels": {QUEUE: "team"}}})
+        queue.reconcile()
+        queue.federate(initialModel={"from": "Federation", "federation": "earlier"})
+        queue.reconcile()
+        assert queue.workload["metadata"]["ownerReferences"][0]["name"] == "earlier"
+        assert world.condition("Queued")[:2] == ("True", "InitialModelUnavailable")
+        assert set(world.replicas().values()) == {0}
+
+    def test_a_federation_that_already_runs_is_not_interrupted(self, installed, world):
+        world.start()
+        before, queue = world.written_by_the_operator(), Queue(world)
+        queue.label(QUEUE, "team")
+        queue.reconcile()
+        after = world.written_by_the_operator()
+        assert all(after[key] == before[key] for key in before if key[0] != "federations")
+        assert world.condition("Queued")[:2] == ("False", "QueueIgnored")
+        for suspend in (True, False):
+            world.edit(suspend=suspend)
+            queue.reconcile()
+        assert world.condition("Progressing")[:2] == ("False", "Queued")
+        queue.label(QUEUE, None)
+        queue.until(lambda: not queue.workloads() and len(world.space.names("pods")) == 4, "it runs without a queue")
+
+    def test_the_deployed_operator_follows_kueue_and_leaves_other_federations_alone(self, queue, operator):
+        space = queue.space
+        foreign = {"metadata": {"name": "foreign"}, "spec": {**FEDERATION["spec"], "managedBy": "example.org/other"}}
+        created = space.create("federations", FEDERATION | foreign)
+        queue.federate()
+        with operator(space.name) as (_, metrics):
+            eventually(queue.workloads, "a Workload", 90)
+
+            def is_counted():
+                with urllib.request.urlopen(metrics, timeout=10) as answer:
+                    return f'federation_namespace="{space.name}",reason="Pending"}} 1.0' in answer.read().decode()
+
+            eventually(is_counted, "the metrics show the wait")
+            queue.admit()
+            space.pods(*PODS)
+        queue.says(Evicted=("True", "Preempted"))
+        with operator(space.name):
+            eventually(lambda: not has_quota(queue.workload), "the quota is released", 90)
+        assert space.get("federations", "foreign") == created

@@ -1,0 +1,78 @@
+"""Each wait has a cause in the status, and spec.startDeadlineSeconds ends it."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from metisfl.api import FederationState, LearnerDocument, RoundProgress
+from tests.integration.operator.world import PODS
+
+
+def test_a_learner_that_is_evicted_again_and_again_is_a_problem(world):
+    world.start()
+    for uid in ("first", "second"):
+        pod = {"kind": "Pod", "name": "demo-a-1", "namespace": world.space.name, "uid": uid}
+        said = {"reason": "Evicted", "type": "Warning", "message": "Pod ephemeral local storage usage exceeds 20Mi."}
+        world.space.create("events", {"metadata": {"name": uid}, "involvedObject": pod, **said})
+    for began, reason in ((world.clock[0], "Evicted"), (datetime(2100, 1, 1, tzinfo=UTC), "Training")):
+        world.controller.says(FederationState.TRAINING, round=RoundProgress(number=1, started_at=began))
+        world.reconcile()
+        assert world.condition("Progressing")[1] == reason
+        assert world.condition("Warnings")[2].startswith("Evicted (demo-a-1): evicted 2 times: Pod ephemeral")
+
+
+def test_a_scheduler_that_does_not_run_is_named(world):
+    world.federate(controller={"schedulerName": "volcano"})
+    world.reconcile()
+    world.space.pods(*PODS)
+    world.clock[0] = datetime.fromisoformat(
+        world.space.get("pods", "demo-controller-0")["metadata"]["creationTimestamp"]
+    )
+    world.reconcile()
+    assert world.condition("ControllerAvailable")[1] == "Starting"
+    world.later(30)
+    world.reconcile()
+    assert world.condition("Progressing")[:2] == ("False", "NotScheduled")
+    assert "the scheduler volcano" in world.condition("Progressing")[2]
+
+
+@pytest.mark.parametrize(("has_joined", "reason"), [(True, "SitesAway"), (False, "WaitingForSites")])
+def test_only_a_site_that_has_never_joined_needs_a_bundle(world, has_joined, reason):
+    world.federate(learnerGroups=[{"name": "clinic", "external": True, "maxLearners": 1}])
+    world.reconcile()
+    world.space.pods("demo-controller-0")
+    world.space.pod_runs("demo-controller-0")
+    site = LearnerDocument(
+        id="clinic-0", group="clinic", connected=False, activity="Left", state="Paused", contributions=2
+    )
+    world.controller.says(FederationState.TRAINING, learners=[site] * has_joined)
+    world.reconcile()
+    _, found, message = world.condition("LearnersReady")
+    assert (found, "is now paused" in message, "metisfl bundle" in message) == (reason, has_joined, not has_joined)
+
+
+def test_the_start_deadline_fails_a_federation_until_it_is_retried(world):
+    def after(seconds):
+        world.later(seconds)
+        world.reconcile()
+        return world.condition("Failed")[:2]
+
+    world.federate(startDeadlineSeconds=100, suspend=True)
+    after(0)
+    world.edit(suspend=False)
+    assert after(500) == after(99) == ("False", "NotFailed")
+    world.space.pods(*PODS)
+    assert after(1) == ("True", "StartDeadlineExceeded")
+    assert "The controller's pod is starting" in world.condition("Failed")[2]
+    world.edit(termination={"maxRounds": 7})
+    assert after(10) == ("True", "StartDeadlineExceeded")
+    world.space.pods()
+
+    world.edit(retryRequestedAt="1")
+    assert after(10) == after(99) == ("False", "NotFailed")
+    world.space.pods(*PODS)
+    world.space.pod_runs("demo-controller-0")
+    world.controller.says(FederationState.TRAINING, start_time=world.clock[0])
+    assert after(500) == ("False", "NotFailed")
+    world.space.delete("pods", "demo-controller-0")
+    assert after(500) == ("False", "NotFailed")
