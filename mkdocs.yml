@@ -99,6 +99,7 @@ nav:
   - Operations:
       - Running federations in a cluster: operations/cluster.md
       - From a folder to a cluster: operations/submit.md
+      - Queues: operations/queues.md
       - Changing a federation: operations/changes.md
       - Sites outside of the cluster: operations/sites.md
       - Joining as a site: operations/joining.md

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 )
 @click.option("--index-url", metavar="URL", help="Package index from which pods install requirements.txt.")
 @click.option("--from-image", metavar="IMAGE", help="Use this image, which contains the project, and send no files.")
+@click.option("--queue", metavar="NAME", help="Wait for quota in this LocalQueue of Kueue.")
 @click.option("prints_dockerfile", "--dockerfile", is_flag=True, help="Only print the Dockerfile for such an image.")
 @click.option("--dry-run", is_flag=True, help="Only print the objects as YAML, without contacting a cluster.")
 @click.option("watches", "--watch", is_flag=True, help="Show the progress until the end, like `metisfl watch`.")
@@ -38,6 +39,7 @@ def submit(
     include: tuple[str, ...],
     index_url: str | None,
     from_image: str | None,
+    queue: str | None,
     prints_dockerfile: bool,
     dry_run: bool,
     watches: bool,
@@ -65,7 +67,7 @@ def submit(
     from metisfl.submission import SubmissionError
     from metisfl.submission.sending import Request, dockerfile, send
 
-    request = Request(path, overrides, include, index_url, from_image)
+    request = Request(path, overrides, include, index_url, from_image, queue)
     try:
         project = request.project()
         namespace = namespace or project.federation.metadata.namespace

@@ -23,6 +23,7 @@ def submit(
     context: str | None = None,
     index_url: str | None = None,
     from_image: str | None = None,
+    queue: str | None = None,
     progress: bool = True,
 ) -> SubmittedFederation:
     """Start a federation in a cluster, or change it if it exists, and return without waiting.
@@ -43,7 +44,7 @@ def submit(
     from metisfl.submission.sending import Request, send
 
     patterns = [include] if isinstance(include, str) else include
-    request = Request(Path(project), as_changes(overrides or {}), patterns, index_url, from_image)
+    request = Request(Path(project), as_changes(overrides or {}), patterns, index_url, from_image, queue)
     with as_run_error():
         found = request.project()
         cluster = connect(context, namespace or found.federation.metadata.namespace)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from metisfl.cluster import federations
 from metisfl.cluster.access import Cluster, ClusterError, Json, RefusedError
 from metisfl.cluster.install import default_image
-from metisfl.federation.names import create_key_secret_command, mounted_key_secret
+from metisfl.federation.names import LABEL_QUEUE, create_key_secret_command, mounted_key_secret
 from metisfl.spec import Federation
 from metisfl.submission import NeedsImageError, SubmissionError
 from metisfl.submission.egress import restriction
@@ -26,6 +28,7 @@ class Request:
     include: Sequence[str] = ()
     index_url: str | None = None
     from_image: str | None = None
+    queue: str | None = None
 
     def project(self) -> Project:
         """Raises SubmissionError."""
@@ -33,6 +36,20 @@ class Request:
 
     def submission(self, project: Project, namespace: str | None, cluster: Cluster | None) -> Submission:
         """`cluster`: None if it is not asked about egress. Raises SubmissionError and ClusterError."""
+        submission = self._submission(project, namespace, cluster)
+        meta, queue = submission.federation["metadata"], self.queue
+        labels = meta.get("labels") or {}
+        if queue is not None and not re.fullmatch(r"[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?", queue):
+            raise SubmissionError(f"{queue!r} is not the name of a queue; list them with: kubectl get localqueues")
+        if queue is None and cluster is not None and LABEL_QUEUE not in labels:
+            # Otherwise, a change that is submitted without --queue would take the federation out of its queue.
+            with suppress(ClusterError):
+                queue = federations.federation(cluster, meta["name"])["metadata"].get("labels", {}).get(LABEL_QUEUE)
+        if queue is not None:
+            meta["labels"] = {**labels, LABEL_QUEUE: queue}
+        return submission
+
+    def _submission(self, project: Project, namespace: str | None, cluster: Cluster | None) -> Submission:
         if self.from_image is not None:
             return Submission.from_image(project, namespace, self.from_image)
         try:

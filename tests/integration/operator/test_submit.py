@@ -76,3 +76,11 @@ def test_restricted_egress_is_not_widened(world: World, folder: Path) -> None:
     metisfl.submit(folder, namespace=world.space.name, index_url="http://mirror.example.test/simple")
     world.reconcile()
     assert world.space.get("networkpolicies", "demo--learners")["spec"]["policyTypes"] == ["Ingress"]
+
+
+def test_a_federation_stays_in_the_queue_that_it_was_submitted_to(world: World, folder: Path) -> None:
+    for queue in ("team-a", None):
+        metisfl.submit(folder, namespace=world.space.name, queue=queue)
+        assert world.space.get("federations", "demo")["metadata"]["labels"] == {"kueue.x-k8s.io/queue-name": "team-a"}
+    with pytest.raises(metisfl.RunError, match="not the name of a queue"):
+        metisfl.submit(folder, namespace=world.space.name, queue="Team A")
