@@ -30,6 +30,11 @@ class Trace:
 
 
 def run(file: Path, overrides: Mapping[str, str], metric: str = "accuracy", *, simulate: bool = False) -> Trace:
+    """One metric of a run: see `record_of`."""
+    return _trace(record_of(file, overrides, simulate=simulate), metric)
+
+
+def record_of(file: Path, overrides: Mapping[str, str], *, simulate: bool = False) -> RunRecord:
     """Run a Federation file to its end, with `--set` for each override. Entrypoints may be modules of this repository.
     With `simulate`, the times are simulated. Raises RuntimeError when it fails."""
     verb = "simulate" if simulate else "run"
@@ -44,8 +49,7 @@ def run(file: Path, overrides: Mapping[str, str], metric: str = "accuracy", *, s
         )
         if done.returncode:
             raise RuntimeError(f"{' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
-        record = RunRecord.model_validate_json((output / "summary.json").read_text())
-    return _trace(record, metric)
+        return RunRecord.model_validate_json((output / "summary.json").read_text())
 
 
 def _trace(record: RunRecord, metric: str) -> Trace:

@@ -35,7 +35,7 @@ class Site(NumpyLearner):
             "output": random.normal(0, (1 / HIDDEN) ** 0.5, (HIDDEN, CLASSES)),
             "output_bias": np.zeros(CLASSES),
         }
-        train, test = _examples(context.partition.index, context.partition.count, seed)
+        train, test = examples(context.partition.index, context.partition.count, seed)
         super().__init__(context, {name: value.astype(np.float32) for name, value in weights.items()}, train, test)
 
     def gradient(self, weights: Mapping[str, Array], inputs: Array, targets: Array) -> Mapping[str, Array]:
@@ -60,7 +60,7 @@ def _forward(weights: Mapping[str, Array], inputs: Array) -> tuple[Array, Array]
 
 
 @cache
-def _examples(index: int, count: int, seed: int) -> tuple[tuple[Array, Array], tuple[Array, Array]]:
+def examples(index: int, count: int, seed: int) -> tuple[tuple[Array, Array], tuple[Array, Array]]:
     labels, test_labels = _read("train-labels-idx1", 8), _read("t10k-labels-idx1", 8)
     mine, held_out = dirichlet(labels, index, count, ALPHA, seed), iid(len(test_labels), index, count)
     return (_images("train", mine), labels[mine]), (_images("t10k", held_out), test_labels[held_out])

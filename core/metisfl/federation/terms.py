@@ -50,6 +50,7 @@ def transport_of(spec: FederationSpec) -> Transport:
         control=spec.aggregation.properties.control_variates,
         clip_norm=float(spec.aggregation.clip_norm or 0) if spec.scheme.facts.masked else 0.0,
         scheme=spec.scheme,
+        packs=spec.secure_aggregation is not None and not Codec(transport.codec).lossless,
     )
 
 

@@ -158,7 +158,7 @@ class _Check:
         self._totals = np.zeros(_CHECKS, np.uint64)
 
     def add(self, block: int, values: NDArray[np.int32]) -> None:
-        sums = self._of_places[:, : len(values)] @ values.astype(np.int64).view(np.uint64)
+        sums = np.einsum("ij,j", self._of_places[:, : len(values)], values.astype(np.int64).view(np.uint64))
         self._totals += sums * self._of_blocks[:, block]
 
     @property

@@ -12,7 +12,7 @@ from metisfl.wire.compression import Compression, Zstd
 from metisfl.wire.control_variates import control_layout
 from metisfl.wire.encrypted import encrypted_layout, update_layout
 from metisfl.wire.layout import Layout
-from metisfl.wire.masked import masked_sections
+from metisfl.wire.masked import is_quantised, masked_sections
 from metisfl.wire.sections import Sections
 
 
@@ -20,7 +20,9 @@ from metisfl.wire.sections import Sections
 class Transport:
     """`fraction` is for TopK only, and `level` for Zstandard only. `updates`: learners send differences to the received
     model; they always do so with codecs that are not lossless. `control`: control variates are sent with models.
-    `clip_norm`: learners limit the L2 norm of masked updates to this, because the controller cannot; 0 for no limit."""
+    `clip_norm`: learners limit the L2 norm of masked updates to this, because the controller cannot; 0 for no limit.
+    `packs`: updates are packed into 16 bits when they are masked, and the codec only applies to downloads. It follows
+    from the scheme and the codec, except in simulations, which leave out the masks."""
 
     codec: Codec = Codec.FLOAT32
     fraction: float = 0.1
@@ -30,10 +32,13 @@ class Transport:
     control: bool = False
     clip_norm: float = 0.0
     scheme: Scheme = Scheme.CLEAR
+    packs: bool = False
 
     def __post_init__(self) -> None:
         if not self.codec.lossless or self.scheme.facts.masked:
             object.__setattr__(self, "updates", True)
+        if not self.codec.lossless and self.scheme.facts.masked:
+            object.__setattr__(self, "packs", True)
 
     @classmethod
     def of(cls, terms: pb.JoinResponse) -> Transport:
@@ -90,12 +95,7 @@ class Transport:
 
     def upload(self, layout: Layout) -> Encoding:
         """The encoding of training results, before masking or encryption."""
-        return Encoding(layout, Codec.FLOAT32 if self.scheme.facts.masked else self.codec, self.fraction, self.updates)
-
-    @property
-    def packs(self) -> bool:
-        """Whether masked updates may be packed into 16 bits. The codec itself then only applies to downloads."""
-        return self.scheme.facts.masked and not self.codec.lossless
+        return Encoding(layout, Codec.FLOAT32 if self.packs else self.codec, self.fraction, self.updates)
 
     def download_sections(self, layout: Layout) -> Sections:
         """The sections of a download. Raises LayoutError if the model cannot have control variates."""
@@ -112,6 +112,11 @@ class Transport:
             return masked_sections(layout)
         sent = update_layout(self.scheme, layout) if self.scheme.facts.encrypted else layout
         return Sections.of(self.upload(sent), self._control(layout))
+
+    def upload_bytes(self, layout: Layout) -> int:
+        """The usual size of an upload, which is packed if it may be."""
+        saved = 2 * sum(segment.elements for segment in layout.segments if is_quantised(segment) and self.packs)
+        return sum(self.upload_sections(layout).sizes) - saved
 
     def _control(self, layout: Layout) -> Encoding | None:
         return Encoding(control_layout(layout), Codec.FLOAT32) if self.control else None

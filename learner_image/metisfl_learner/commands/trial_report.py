@@ -156,7 +156,7 @@ def _model(learner: PreparedLearner) -> Iterator[str]:
     width = max(len(tensor.name) for tensor in tensors[:_MAX_TENSORS])
     lines = shortened((f"{tensor.name:<{width}}  {tensor}" for tensor in tensors), _MAX_TENSORS)
     yield from (_row("", line) for line in lines)
-    down, up = sum(encoder.downloads.sizes), sum(encoder.transport.upload_sections(description.layout).sizes)
+    down, up = sum(encoder.downloads.sizes), encoder.transport.upload_bytes(description.layout)
     yield _row("transfer", f"{size(down)} to the learner and {size(up)} back, each round")
 
 

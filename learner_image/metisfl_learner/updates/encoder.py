@@ -70,10 +70,9 @@ class UpdateEncoder:
         self.uploads = transport.upload_sections(layout)
         """The sections of a training result when it is sent."""
         # The sections before the protection converts them.
-        plain = replace(transport, scheme=Scheme.CLEAR, codec=transport.upload(layout).codec)
-        self._uploads = plain.upload_sections(layout)
+        self._uploads = replace(transport, scheme=Scheme.CLEAR).upload_sections(layout)
         self._whole = Sections.of(Encoding(layout, Codec.FLOAT32))
-        feedback = ErrorFeedback(stores.residual()) if plain.codec is Codec.TOPK else None
+        feedback = ErrorFeedback(stores.residual()) if self._uploads.model.codec is Codec.TOPK else None
         control = self._uploads.control
         self.control = None if control is None else ControlVariate(control, layout, stores.control())
         self._upload_states = [state for state in (feedback, self.control) if state is not None]

@@ -187,7 +187,7 @@ class Driver:
         """For the real model and codec, also without training."""
         transport, description = transport_of(self._scenario.federation.spec), introduction.description
         layout, _ = description.unsent.agreed(description.layout, without_ties=not self._scenario.rotates)
-        return Traffic(sum(transport.download_sections(layout).sizes), sum(transport.upload_sections(layout).sizes))
+        return Traffic(sum(transport.download_sections(layout).sizes), transport.upload_bytes(layout))
 
     def _unfinished(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
         committed = self._conductor.committed if self._conductor else None
