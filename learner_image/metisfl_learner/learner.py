@@ -65,6 +65,9 @@ class Capability(StrEnum):
     PRIVATE_TRAINING = "PrivateTraining"
     """Training with `TrainingTask.privacy`."""
 
+    SHARED_NOISE = "SharedNoise"
+    """The same if `TrainingTask.privacy.is_shared`."""
+
 
 class ParameterError(ValueError):
     """A parameter of the Federation is invalid for this learner."""
@@ -111,6 +114,9 @@ class LearnerContext:
 
     private_training: bool = field(default=False, kw_only=True)
     """Whether every training has differential privacy: see `TrainingTask.privacy`."""
+
+    shared_noise: bool = field(default=False, kw_only=True)
+    """Whether learners share that noise: see `PrivateTraining.submit`."""
 
     private_metrics: bool = field(default=False, kw_only=True)
     """Whether metrics have noise. `evaluate` must then return the sums of `PooledMetrics(["predictions"])`."""

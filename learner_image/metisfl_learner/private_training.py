@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.differential_privacy.randomness import DEVICE_BLOCK, PrivateRng, Shape
+from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl_learner.persons import Persons
 
 COMPARING_LOSS = (
@@ -31,6 +32,8 @@ class PrivateTraining:
     most `clip_norm` over all parameters, add these up, add `noise`, and divide by `expected_batch_size`. A unit is an
     example or a person, whose gradient is the mean over the person's rows in the batch. `noisy_mean` does all that.
     Nothing else may depend on the examples.
+
+    If the noise `is_shared`, there is one batch. Pass its `clipped_sum` to `submit`, and return the weights unchanged.
     """
 
     examples: int
@@ -45,6 +48,9 @@ class PrivateTraining:
     persons: Persons | None = field(default=None, repr=False)
     """Set if the unit is Person."""
 
+    shared: SharedStep | None = field(default=None, repr=False, kw_only=True)
+    submitted: Mapping[str, ArrayLike] | None = field(default=None, init=False, repr=False)
+
     _sizes: NDArray[np.int64] = field(default_factory=lambda: np.zeros(0, np.int64), init=False, repr=False)
     _batches_drawn: int = field(default=0, init=False)
     _batches_divided: set[int] = field(default_factory=set, init=False, repr=False)
@@ -53,6 +59,20 @@ class PrivateTraining:
     @property
     def expected_batch_size(self) -> float:
         return self.sampling_rate * self.examples
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether learners share the noise. Only set for learners with Capability.SHARED_NOISE."""
+        return self.shared is not None
+
+    def submit(self, sums: Mapping[str, ArrayLike]) -> None:
+        """With shared noise: the sum of the batch's clipped gradients, in multiples of `clip_norm` and without noise.
+
+        `sums` has an array for each trainable floating-point tensor, in its shape. A tied tensor has its first name.
+        """
+        if self.shared is None or self.submitted is not None:
+            raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
+        self.submitted = sums
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """The rows of secret Poisson samples of the units. Raises ValueError if they have not been charged."""
@@ -83,6 +103,7 @@ class PrivateTraining:
 
     def noise(self, shape: Shape) -> NDArray[np.float64]:
         """New noise for a sum of clipped gradients."""
+        self._require_own_noise()
         noise = PrivateRng().normal(scale=self.noise_multiplier * self.clip_norm, size=shape)
         self._noise_drawn += noise.size
         return noise
@@ -90,6 +111,7 @@ class PrivateTraining:
     def noise_words(self, count: int) -> Iterator[NDArray[np.int64]]:
         """For adapters, instead of `noise`: the random bits of `count` values, in parts, from which `gaussian` computes
         them on the model's device. The generators of devices are not cryptographic."""
+        self._require_own_noise()
         for words in PrivateRng().normal_words(count, DEVICE_BLOCK):
             self._noise_drawn += words.shape[1]
             yield words
@@ -99,24 +121,39 @@ class PrivateTraining:
 
         Each row must have the gradients of all parameters. A unit with a value that is not finite counts as zero.
         """
+        return self.with_noise(self.clip_norm * self.clipped_sum(gradients))
+
+    def clipped_sum(self, gradients: ArrayLike) -> NDArray[np.float64]:
+        """The sum of the clipped gradients in multiples of `clip_norm`, from the argument of `noisy_mean`."""
         values = np.asarray(gradients, np.float64)
         rows = values.reshape(len(values), math.prod(values.shape[1:]))
         if self.persons is not None and len(sizes := self.sizes(len(rows))):
             with np.errstate(over="ignore", invalid="ignore"):
                 rows = np.add.reduceat(rows, np.cumsum(sizes) - sizes) / sizes[:, None]
-        return self.with_noise(self._clipped_sum(rows)).reshape(values.shape[1:])
+        return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """The same from the flat gradient of each of `units`. Only some of them are in memory at a time."""
+        """`noisy_mean` from the flat gradient of each of `units`. Only some of them are in memory at a time."""
+        return self.with_noise(self.clip_norm * self.clipped_sum_of_units(gradients, parameters))
+
+    def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
+        """The same for `clipped_sum`."""
         total, remaining = np.zeros(parameters), iter(gradients)
         for first in remaining:
             part = [first, *islice(remaining, _PART_VALUES // max(1, parameters))]
             total += self._clipped_sum(np.array(part, np.float64))
-        return self.with_noise(total)
+        return total
 
     def with_noise(self, total: NDArray[np.float64]) -> NDArray[np.float64]:
         """The gradient for one step, from the sum of the units' clipped gradients."""
         return (total + self.noise(total.shape)) / self.expected_batch_size
+
+    def _require_own_noise(self) -> None:
+        if self.is_shared:
+            raise ValueError(
+                "with differentialPrivacy.sharedNoise, train() adds no noise and takes no step: pass the sum of the "
+                "clipped gradients to task.privacy.submit()"
+            )
 
     def _clipped_sum(self, rows: NDArray[np.float64]) -> NDArray[np.float64]:
         rows = rows[np.isfinite(rows).all(axis=1)]
@@ -124,13 +161,14 @@ class PrivateTraining:
         scales = np.abs(rows).max(axis=1, initial=self.clip_norm, keepdims=True)
         rows = rows / scales
         divisors = np.maximum(np.linalg.norm(rows, axis=1), self.clip_norm / scales[:, 0])
-        total: NDArray[np.float64] = (self.clip_norm / divisors) @ rows
+        total: NDArray[np.float64] = (1 / divisors) @ rows
         return total
 
     def was_followed(self, parameters: int) -> bool:
         """Whether all batches were drawn, and noise for this many parameters in each. This finds loops that know
         nothing of differential privacy. It cannot show that a loop is right."""
-        return self._batches_drawn == self.steps and self._noise_drawn >= self.steps * parameters
+        has_noise = self.submitted is not None if self.is_shared else self._noise_drawn >= self.steps * parameters
+        return self._batches_drawn == self.steps and has_noise
 
     @property
     def knew_persons(self) -> bool:

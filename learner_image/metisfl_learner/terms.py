@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.graph import most_colluders
 from metisfl.wire.codecs import CodecError
 from metisfl.wire.transport import Transport
 from metisfl_learner.exits import ExitCode, FatalError
@@ -114,6 +115,11 @@ class Terms:
         return self.differential_privacy is not None and self.differential_privacy.persons
 
     @property
+    def colluders(self) -> int:
+        """0 without shared noise."""
+        return 0 if self.differential_privacy is None else self.differential_privacy.colluders
+
+    @property
     def protected_person(self) -> str | None:
         """With unit Person: `table.person` in its comparable form, or empty if it is not set. Otherwise None."""
         if not self.protects_persons or not self.table:
@@ -155,4 +161,6 @@ def _differential_privacy(response: pb.JoinResponse) -> pb.DifferentialPrivacy |
     positive = (terms.epsilon, terms.delta, terms.clip_norm, terms.noise_multiplier or 1.0)
     if not all(0 < value < math.inf for value in positive) or terms.delta >= 1 or not _is_clip_norm(terms):
         raise FatalError(ExitCode.REFUSED, "the controller has sent invalid settings for differential privacy")
+    if terms.colluders > max(0, most_colluders(response.secure_aggregation.min_contributors)):
+        raise FatalError(ExitCode.REFUSED, "the controller has asked for shared noise without masks that allow it")
     return terms

@@ -28,6 +28,8 @@ def check_steps(
             f"'{large}' has integers of 2^40 or more, which a mean may change even if all learners send the same; "
             "if it is constant, make it a frozen tensor, with PyTorch by send='trainable'",
         )
+    if task.privacy is not None and task.privacy.is_shared:
+        return  # The controller takes the step.
     fixed = set(learner.not_trainable)
     trainable = [name for name in trained if name in received and name not in fixed]
     changed = (name for name in trainable if _differ(received[name], trained[name]))
@@ -42,6 +44,16 @@ def check_steps(
     if (asked := _asked_terms(task)) and (tensor := next(missed, None)):
         remedy = "take the steps with the optimizer of Keras's compile(), or with Lightning's self.optimizers()"
         _warn_of_terms(learner.context, asked, f"it was never added to the gradients of '{tensor}'; {remedy}")
+
+
+def warn_of_unused_optimizer(context: LearnerContext) -> None:
+    """For a learner with shared noise whose own steps would differ from those of plain SGD."""
+    context.warn(
+        "OptimizerNotUsed",
+        "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate, without "
+        "the learner's optimizer, schedule and gradient limit; for momentum or Adam, set aggregation.serverOptimizer",
+        harmless=True,
+    )
 
 
 def has_large_integers(array: Array) -> bool:

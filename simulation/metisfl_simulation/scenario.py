@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.schemes import Scheme
 from metisfl.spec import Federation, FederationSpec, SpecError, parse_federation
 from metisfl_simulation.errors import InputError
 from metisfl_simulation.population.clients import Clients
@@ -16,6 +17,14 @@ from metisfl_simulation.support import refusals
 
 _MAX_REPLICAS = 10_000
 _MAX_ROUNDS = 1_000_000
+
+
+class _WithoutMasks(FederationSpec):
+    """Clients send their shares of the noise in the clear. `minContributors` still applies."""
+
+    @property
+    def scheme(self) -> Scheme:
+        return Scheme.CLEAR
 
 
 @dataclass(frozen=True)
@@ -96,6 +105,8 @@ class Scenario:
             for group in self.federation.spec.learner_groups
         ]
         spec = self.federation.spec.model_copy(update={"learner_groups": groups})
+        if spec.noise.facts.shared:
+            spec = _WithoutMasks.model_construct(spec.model_fields_set, **dict(spec))
         return self.federation.model_copy(update={"spec": spec})
 
     def _size_problems(self) -> list[str]:

@@ -2277,6 +2277,19 @@ spec:
                         type: integer
                         description: 'With metrics Private: how many versions are evaluated, the last one and evenly spaced
                           ones before it. The noise grows with the square root of this number. Default: 1.'
+                      sharedNoise:
+                        description: 'With masks and unit Example or Person: learners share the noise, which gives nearly
+                          the accuracy of pooled data.'
+                        properties:
+                          colluders:
+                            default: 1
+                            description: Number of learners that may tell the controller their noise. Any secureAggregation.minContributors
+                              minus colluders learners together add the whole noise. It is at least 1, because each learner
+                              knows its own noise.
+                            maximum: 200
+                            minimum: 1
+                            type: integer
+                        type: object
                     required:
                     - epsilon
                     type: object

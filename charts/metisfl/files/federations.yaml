@@ -2436,6 +2436,19 @@ spec:
                         type: integer
                         description: 'With metrics Private: how many versions are evaluated, the last one and evenly spaced
                           ones before it. The noise grows with the square root of this number. Default: 1.'
+                      sharedNoise:
+                        description: 'With masks and unit Example or Person: learners share the noise, which gives nearly
+                          the accuracy of pooled data.'
+                        properties:
+                          colluders:
+                            default: 1
+                            description: Number of learners that may tell the controller their noise. Any secureAggregation.minContributors
+                              minus colluders learners together add the whole noise. It is at least 1, because each learner
+                              knows its own noise.
+                            maximum: 200
+                            minimum: 1
+                            type: integer
+                        type: object
                     required:
                     - epsilon
                     type: object
@@ -2978,6 +2991,33 @@ spec:
                 == ''Person'') || !(self.evaluation.localBaseline == true)'
               message: 'privacy.differentialPrivacy with unit Person requires evaluation.localBaseline false: the baseline
                 is a second training on the same examples'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
+                || has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
+                && self.privacy.secureAggregation.type == ''Ckks'') && has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
+                ''Learner'')'
+              message: 'privacy.differentialPrivacy.sharedNoise requires secureAggregation with type Masks, and unit Example
+                or Person: a single update has too little noise, so nobody may read it'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
+                || !(has(self.privacy) && has(self.privacy.secureAggregation)) || ([self.privacy.differentialPrivacy.sharedNoise.colluders].all(c,
+                c + 2 <= self.privacy.secureAggregation.minContributors && (5 * c <= 50 || 5 * c <= self.privacy.secureAggregation.minContributors)))'
+              message: 'privacy.differentialPrivacy.sharedNoise requires at most minContributors - 2 colluders, and more than
+                10 only up to a fifth of minContributors: at least two learners must share the noise, and the masks of large
+                rounds withstand no more colluders'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
+                || has(self.training.steps) && self.training.steps == 1 && !(double(self.training.proximalMu) > 0.0) && self.protocol.type
+                == ''Synchronous'' && !(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
+                == true)'
+              message: 'privacy.differentialPrivacy.sharedNoise requires training.steps 1, proximalMu 0, and protocol Synchronous
+                without overlap: a second step would start from a model with only one learner''s share of the noise'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
+                || self.aggregation.rule == ''FedAvg'' && self.aggregation.weighting == ''TrainingExamples'' && !has(self.aggregation.clipNorm)'
+              message: 'privacy.differentialPrivacy.sharedNoise requires aggregation.rule FedAvg and weighting TrainingExamples,
+                without aggregation.clipNorm: the shares only add up to the whole noise if they are neither weighted nor clipped'
+            - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
+                || !((self.learnerGroups.exists(g, has(g.aggregator)))) && !has(self.parent)'
+              message: 'privacy.differentialPrivacy.sharedNoise requires a federation without aggregators and parent: all
+                shares must be in one masked sum'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || self.selection.type == ''Poisson'''
               message: 'privacy.differentialPrivacy with unit Learner requires selection.type Poisson: the accountant assumes

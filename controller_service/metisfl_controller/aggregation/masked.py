@@ -20,6 +20,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from metisfl.differential_privacy.shared_noise import SharedSum
 from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.masks import CHECK_WORDS, Mask, apply_masks, mask_check_values
 from metisfl.secure_aggregation.packing import SPARE_WORDS, Magnitude, Packing
@@ -119,14 +120,21 @@ class MaskedMean(Rule):
         self.masked_sum()[:] = masked_sum
         self._empty = False
 
-    def open(self, masks: Sequence[Mask], learners: int, contributions: Collection[Contribution]) -> None:
-        """Remove the masks. `learners`: how many could have contributed, by which all have quantised.
+    def open(
+        self,
+        masks: Sequence[Mask],
+        learners: int,
+        contributions: Collection[Contribution],
+        shared: SharedSum | None = None,
+    ) -> None:
+        """Remove the masks. `learners`: how many could have contributed, by which all have quantised. `shared`: set
+        if the updates are gradients with shared noise.
 
         Raises SecureAggregationError for a sum that the updates cannot have: then nothing comes out. If it is packed,
         that is a WrappedSumError.
         """
         shifts = () if self._packing is None else self._packing.shifts
-        quantisation = Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
+        quantisation = shared or Quantisation(self._clipping_range, learners, 1 << max((0, *shifts)))
         weights = sum(each.weight for each in contributions)
         scale = 1.0
         if self._local_momentum is not None:

@@ -461,12 +461,19 @@ class Conductor:
             case _:
                 assert_never(command)
 
+    def _examples_of_round(self) -> int:
+        learners = self.registry.learners
+        return sum(learners[name].train_examples for name in self.machine.participants if name in learners)
+
     def _dispatch(self, command: m.Dispatch) -> None:
         message = task_message(command, self.federation.spec, self.clock())
         message.uncommitted.extend(self.validator.uncommitted(command.task.learner))
         if command.task.kind is Kind.TRAIN:
             rounds = self.federation.spec.termination.max_rounds
             self.privacy.fill(message, command.task.learner, rounds, self.connections.has_stream)
+            if (shared := self.privacy.shared) is not None:
+                step = shared.of(command.task, self.federation.spec, self.privacy.spent, self._examples_of_round)
+                message.privacy.shared.CopyFrom(step.message())
         if command.evaluate:
             self.privacy.evaluates(command.task.base_version, command.task.learner)
         self.requests.fill(message, command.task.kind)

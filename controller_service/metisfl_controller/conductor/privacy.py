@@ -19,6 +19,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.transport import CodecName
 from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.shared_noise import SharedSteps
 from metisfl_controller.conductor.spenders import Spenders
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds.plan import Plan
@@ -60,6 +61,7 @@ class PrivacyAccount:
         self._evaluated_before: dict[str, int] = {}
         """For late learners: the newest version that had been evaluated when they joined."""
         self._private_statistics = spec.table is not None and spec.table.is_private
+        self.shared = SharedSteps(spec, committed, background) if self.noise.facts.shared else None
         self._planned: PlannedRound | None = None
         self._saving = False
         self.spent = committed.store.spent_before
@@ -69,7 +71,10 @@ class PrivacyAccount:
     def document(self) -> PrivacyDocument | None:
         if self._guarantee is None:
             return None
-        return self._guarantee.model_copy(update={"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy})
+        spent = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        if self.shared is not None:
+            spent["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
+        return self._guarantee.model_copy(update=spent)
 
     @property
     def _epsilon(self) -> float:
@@ -184,7 +189,7 @@ class PrivacyAccount:
         if not self.noise.facts.at_learners:
             return
         self._spenders.reported(learner, report.privacy.epsilon)
-        spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences))
+        spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences), report.privacy.order or None)
         if not self.spent.covers(spent):
             self._set(self.spent.at_least(spent))
             if not self._saving:

@@ -142,4 +142,5 @@ def _training_report(sent: pb.TrainingReport) -> TrainingReport:
         metric_examples={metric.name: metric.examples for metric in metrics if 0 < metric.examples < sent.examples},
         used_examples=min(sent.used_examples, sent.examples),
         attestation=sent.attestation[:SIGNATURE_BYTES],
+        step_size=sent.step_size,
     )

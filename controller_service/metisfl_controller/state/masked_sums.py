@@ -90,6 +90,7 @@ def _described(masked: MaskedSum) -> Mapping[str, Any]:
         "shared": sorted(masked.shared),
         "metricExamples": {task.learner: dict(masked.reports[task].metric_examples) for task in commit.tasks},
         "attestations": {task.learner: masked.reports[task].attestation.hex() for task in commit.tasks},
+        "stepSizes": {task.learner: masked.reports[task].step_size for task in commit.tasks},
         "reports": [
             [report.examples, report.batches, report.seconds, dict(report.metrics)]
             for report in (masked.reports[task] for task in commit.tasks)
@@ -123,6 +124,7 @@ def _read(found: Mapping[str, Any]) -> MaskedSum:
                 *values,
                 metric_examples=found.get("metricExamples", {}).get(task.learner, {}),
                 attestation=bytes.fromhex(found.get("attestations", {}).get(task.learner, "")),
+                step_size=found.get("stepSizes", {}).get(task.learner, 0.0),
             )
             for task, values in zip(tasks, found["reports"], strict=True)
         },

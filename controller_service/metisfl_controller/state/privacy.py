@@ -19,13 +19,14 @@ class Spent:
     epsilon: float = 0.0
     divergences: Divergences = field(default_factory=as_divergences)
     order: float | None = None
-    """See `Budget.order`; None if learners enforce their own budgets."""
+    """See `Budget.order`; None if learners choose their own noise."""
 
     def covers(self, other: Spent) -> bool:
         return self.epsilon >= other.epsilon and bool((self.divergences >= other.divergences).all())
 
     def at_least(self, other: Spent) -> Spent:
-        return Spent(max(self.epsilon, other.epsilon), np.maximum(self.divergences, other.divergences))
+        divergences = np.maximum(self.divergences, other.divergences)
+        return Spent(max(self.epsilon, other.epsilon), divergences, other.order or self.order)
 
 
 @dataclass(frozen=True)
@@ -71,6 +72,15 @@ class PrivacyTable:
             "SELECT epsilon, divergences, renyi_order FROM privacy_spent ORDER BY version DESC"
         ).fetchone()
         return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))), row[2])
+
+    def without_masks(self) -> Divergences:
+        """With shared noise: what the steps have cost if single updates are read. Raises ValueError."""
+        row = self._database.execute("SELECT divergences FROM privacy_without_masks").fetchone()
+        return as_divergences(json.loads(str(row[0])) if row else ())
+
+    def write_without_masks(self, divergences: Divergences) -> None:
+        text = json.dumps(divergences.tolist())
+        self._database.execute("INSERT OR REPLACE INTO privacy_without_masks VALUES (1, ?)", (text,))
 
     def epsilons(self, first: int = 0) -> Mapping[int, float]:
         """For each version from `first` on, the ε that had been spent when it was committed; empty without

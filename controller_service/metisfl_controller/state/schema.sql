@@ -198,6 +198,12 @@ CREATE TABLE IF NOT EXISTS privacy_spenders (
   PRIMARY KEY (uid, learner)
 );
 
+-- With shared noise: the Rényi divergences of single updates, as JSON. It has one row.
+CREATE TABLE IF NOT EXISTS privacy_without_masks (
+  id          INTEGER PRIMARY KEY CHECK (id = 1),
+  divergences TEXT NOT NULL
+);
+
 -- How learners hold out the rows of spec.table: see `state/splits.py`.
 CREATE TABLE IF NOT EXISTS splits (
   learner     TEXT PRIMARY KEY,

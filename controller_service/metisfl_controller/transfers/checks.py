@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from metisfl.differential_privacy.accountant import as_divergences
+from metisfl.differential_privacy.accountant import ORDERS, as_divergences
 from metisfl.metrics.pooled import POOLED_METRICS, sums_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -82,6 +82,8 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
             raise UploadError(f"the report says {count} {what}, at most {MAX_COUNT} are allowed")
     if not (math.isfinite(report.seconds) and math.isfinite(report.epochs)):
         raise UploadError(f"the report says {report.epochs} epochs in {report.seconds} s; give finite numbers")
+    if not 0 <= report.step_size < math.inf:
+        raise UploadError(f"the report has the step size {report.step_size}; give a finite number from 0")
     if report.HasField("privacy"):
         _check_privacy(report.privacy)
     check_metrics([*report.metrics, *report.metrics_for_means], report.undefined_metrics)
@@ -90,6 +92,8 @@ def check_report(report: pb.TrainingReport, kind: Kind) -> None:
 def _check_privacy(spent: pb.PrivacySpent) -> None:
     if not 0 <= spent.epsilon < math.inf:
         raise UploadError(f"the report says that ε = {spent.epsilon} was spent; give a finite number from 0")
+    if spent.order and spent.order not in ORDERS:
+        raise UploadError(f"the report has the Rényi order {spent.order}, which the accountant does not use")
     try:
         as_divergences(spent.divergences)
     except ValueError as error:

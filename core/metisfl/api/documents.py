@@ -12,6 +12,8 @@ from enum import StrEnum
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
+from metisfl.text import plural
+
 
 class FederationState(StrEnum):
     """Where the controller stands. `Complete` and `Failed` are final."""
@@ -219,11 +221,22 @@ class PrivacyDocument(_Document):
     unknown: str = Field(default="", description="If not empty: why more than epsilon may have been spent")
     covers: list[str] = Field(default=[], description="What epsilon covers: models, updates, statistics, metrics")
     not_covered: list[str] = Field(default=[], description="What it does not cover, in words")
+    colluders: int | None = Field(
+        default=None, description="With sharedNoise: epsilon rests on the masks, and on at most so many colluders"
+    )
+    epsilon_without_masks: float | None = Field(
+        default=None, description="With sharedNoise: the epsilon that remains if single updates are read"
+    )
 
     @property
     def scope(self) -> str:
         """Empty from the controllers of earlier releases."""
-        return f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}" if self.covers else ""
+        scope = f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}" if self.covers else ""
+        if self.colluders:
+            scope += f"; ε rests on the masks, with at most {plural(self.colluders, 'colluding site')}"
+        if self.epsilon_without_masks is not None:
+            scope += f", and is {self.epsilon_without_masks:.3g} without them"
+        return scope
 
     def __str__(self) -> str:
         spent = f"{self.epsilon:.3g} of {self.budget:g} for each {self.unit.lower()}, with δ {self.delta:g}"

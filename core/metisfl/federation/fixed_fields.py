@@ -52,7 +52,11 @@ def check_resumed(stored: FixedValues, federation: Federation, *, has_model: boo
     Until there is a model, fields may change, so that a wrong entrypoint can be corrected. Those of an aggregator's
     group are derived from its parent's, and follow them. Neither may lose a protection.
     """
-    changes = list(_changes(stored, fixed_values(federation)))
+    now = fixed_values(federation)
+    if _unit(stored) and _unit(now):  # Earlier releases did not record this field, and `_changes` would ignore it.
+        noise = {"sharedNoise": None, **stored["privacy"]["differentialPrivacy"]}
+        stored = {**stored, "privacy": {**stored["privacy"], "differentialPrivacy": noise}}
+    changes = list(_changes(stored, now))
     derived = federation.spec.parent is not None
     if _lost_protection(stored, federation) or (changes and has_model and not derived):
         raise FixedFieldsError(f"fixed fields have changed: {'; '.join(changes)}")
@@ -76,6 +80,11 @@ def check_adopted(stored: FixedValues, federation: Federation) -> list[str]:
         raise FixedFieldsError(
             f"it was trained with privacy.differentialPrivacy.unit {unit}, and budgets of different units do not add "
             "up: set that unit, or start a new federation with the model as its initialModel"
+        )
+    if unit is not None and (shared := _shared_noise(stored)) != _shared_noise(fixed_values(federation)):
+        raise FixedFieldsError(
+            f"it was trained with privacy.differentialPrivacy.sharedNoise {_shown(shared)}, and one ε cannot rest on "
+            "different assumptions: keep that setting, or start a new federation with the model as its initialModel"
         )
     if unit == PrivacyUnit.PERSON and (column := _person(stored)) != _person(fixed_values(federation)):
         raise FixedFieldsError(
@@ -118,6 +127,10 @@ def _encryption(values: FixedValues) -> str:
 
 def _unit(values: FixedValues) -> str | None:
     return values["privacy"]["differentialPrivacy"].get("unit") if _has("differentialPrivacy", values) else None
+
+
+def _shared_noise(values: FixedValues) -> object:
+    return values["privacy"]["differentialPrivacy"].get("sharedNoise")
 
 
 def _person(values: FixedValues) -> str | None:

@@ -40,4 +40,5 @@ def guarantee_of(spec: FederationSpec) -> PrivacyDocument | None:
         delta=float(privacy.delta),
         covers=covers,
         not_covered=not_covered,
+        colluders=privacy.colluders or None,
     )

@@ -27,6 +27,7 @@ from metisfl.wire.capabilities import (
     PRIVATE_STATISTICS,
     PRIVATE_TRAINING,
     PROXIMAL_TERM,
+    SHARED_NOISE,
     STABLE_SPLIT,
     TABLES,
     VALIDATION,
@@ -154,6 +155,7 @@ def differential_privacy_of(privacy: DifferentialPrivacySpec | None) -> pb.Diffe
         noise_multiplier=float(privacy.noise_multiplier or 0),
         persons=privacy.unit is PrivacyUnit.PERSON,
         private_evaluations=privacy.private_evaluations,
+        colluders=privacy.colluders,
     )
 
 
@@ -223,4 +225,8 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
         if budget.private_evaluations:
             needs.append(Need(PRIVATE_METRICS, "differentialPrivacy.metrics is Private", "set it to Exact"))
         needs.append(Need(PRIVATE_TRAINING, "privacy.differentialPrivacy is set", "create the federation without it"))
+        if budget.colluders:
+            needs.append(
+                Need(SHARED_NOISE, "differentialPrivacy.sharedNoise is set", "create the federation without it")
+            )
     return tuple(needs)

@@ -194,7 +194,7 @@ def _training(terms: StudyTerms) -> str:
 def _noise(terms: StudyTerms) -> str:
     privacy = terms.differential_privacy
     values = {"unit": privacy.unit.lower(), "budget": f"ε {privacy.epsilon}, δ {privacy.delta}"} if privacy else {}
-    return noise_of(privacy).facts.summary.format(**values)
+    return noise_of(privacy).facts.summary.format(**values, colluders=privacy and privacy.colluders)
 
 
 def _row(label: str, text: str) -> str:

@@ -84,6 +84,11 @@ class Graph:
         )
 
 
+def most_colluders(min_contributors: int) -> int:
+    """How many colluders the graph of every round withstands, if two contributors must remain besides them."""
+    return min(min_contributors - 2, max(min_contributors, LARGEST_COMPLETE) // 5)
+
+
 @lru_cache(maxsize=64)
 def sparse_parameters(size: int) -> tuple[int, int]:
     """Degree and threshold, as the formulas above say; (size − 1, …) where no sparser graph will do."""

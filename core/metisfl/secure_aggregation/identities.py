@@ -60,6 +60,11 @@ class Identities:
         """More than two thirds."""
         return 2 * len(self.known) // 3 + 1
 
+    @property
+    def most_colluders(self) -> int:
+        """With so many, any two groups of `min_contributors` still have another learner in common."""
+        return 2 * self.min_contributors - len(self.known) - 1
+
     def sign_keys(self, keys: Announcement) -> Announcement:
         identity, keys = self.own.public_key().public_bytes_raw(), keys.attesting()
         return replace(keys, identity=identity, signature=self.own.sign(_keys(keys)))

@@ -70,6 +70,11 @@ class MaskingPolicy(SpecModel):
     """With identity keys: refuse learners and controllers of releases without attestations."""
 
 
+class SharedNoisePolicy(SpecModel):
+    min_colluders: Annotated[int, Field(ge=1, le=MAX_LEARNERS)] = 1
+    """Least `sharedNoise.colluders` of a federation."""
+
+
 class BudgetPolicy(SpecModel):
     """The site's own privacy budget, for all federations together."""
 
@@ -80,6 +85,9 @@ class BudgetPolicy(SpecModel):
 
     metrics: MetricsMode | None = None
     """Private: no exact metric may be sent."""
+
+    shared_noise: SharedNoisePolicy | None = None
+    """Allows federations in which the site adds only a share of the noise. The learner needs an identity key."""
 
 
 class TablePolicy(SpecModel):

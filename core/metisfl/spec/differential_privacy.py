@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+from metisfl.secure_aggregation.graph import LARGEST_COMPLETE, most_colluders
 from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.conditions import Condition, Json, above, below, equals, has, twins
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.groups import HAS_EVALUATORS
-from metisfl.spec.privacy import NOISE_AT_CONTROLLER, NOISE_AT_LEARNERS, SECURE_AGGREGATION, MetricsMode, PrivacyUnit
+from metisfl.spec.groups import AGGREGATED, HAS_EVALUATORS
+from metisfl.spec.overlap import OVERLAP
+from metisfl.spec.privacy import (
+    CKKS,
+    NOISE_AT_CONTROLLER,
+    NOISE_AT_LEARNERS,
+    SECURE_AGGREGATION,
+    MetricsMode,
+    PrivacyUnit,
+)
 from metisfl.spec.protocol import LATE_UPDATES, ProtocolType
 from metisfl.spec.selection import SelectionType
 from metisfl.spec.table import StatisticsMode
@@ -20,6 +29,20 @@ _PRIVATE_METRICS = Setting(f"{_FIELD}.metrics Private", equals(f"{_FIELD}.metric
 _PRIVATE_STATISTICS = equals("table.statistics", StatisticsMode.PRIVATE)
 _POISSON = equals("selection.type", SelectionType.POISSON)
 _SYNCHRONOUS = equals("protocol.type", ProtocolType.SYNCHRONOUS)
+_SHARED = Setting(f"{_FIELD}.sharedNoise", has(f"{_FIELD}.sharedNoise"))
+
+
+def _withstands_colluders(spec: Json) -> bool:
+    privacy = spec["privacy"]
+    colluders: int = privacy["differentialPrivacy"]["sharedNoise"].get("colluders", 1)
+    return colluders <= most_colluders(privacy["secureAggregation"].get("minContributors", 3))
+
+
+_WITHSTANDS_COLLUDERS = twins(
+    _withstands_colluders,
+    f"[self.{_FIELD}.sharedNoise.colluders].all(c, c + 2 <= self.privacy.secureAggregation.minContributors && "
+    f"(5 * c <= {LARGEST_COMPLETE} || 5 * c <= self.privacy.secureAggregation.minContributors))",
+)
 
 
 def _learners_require(what: str, reason: str, condition: Condition) -> list[Constraint]:
@@ -74,6 +97,34 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     *_learners_require(
         "evaluation.localBaseline false", "the baseline is a second training on the same examples", ~LOCAL_BASELINE
+    ),
+    _SHARED.requires(
+        "secureAggregation with type Masks, and unit Example or Person",
+        "a single update has too little noise, so nobody may read it",
+        SECURE_AGGREGATION & ~CKKS & NOISE_AT_LEARNERS,
+    ),
+    _SHARED.requires(
+        f"at most minContributors - 2 colluders, and more than {LARGEST_COMPLETE // 5} only up to a fifth of "
+        "minContributors",
+        "at least two learners must share the noise, and the masks of large rounds withstand no more colluders",
+        SECURE_AGGREGATION.implies(_WITHSTANDS_COLLUDERS),
+    ),
+    _SHARED.requires(
+        "training.steps 1, proximalMu 0, and protocol Synchronous without overlap",
+        "a second step would start from a model with only one learner's share of the noise",
+        equals("training.steps", 1) & ~above("training.proximalMu", 0) & _SYNCHRONOUS & ~OVERLAP,
+    ),
+    _SHARED.requires(
+        "aggregation.rule FedAvg and weighting TrainingExamples, without aggregation.clipNorm",
+        "the shares only add up to the whole noise if they are neither weighted nor clipped",
+        equals("aggregation.rule", AggregationRule.FED_AVG)
+        & equals("aggregation.weighting", Weighting.TRAINING_EXAMPLES)
+        & ~has("aggregation.clipNorm"),
+    ),
+    _SHARED.requires(
+        "a federation without aggregators and parent",
+        "all shares must be in one masked sum",
+        ~AGGREGATED & ~has("parent"),
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
         "selection.type Poisson",

@@ -126,6 +126,7 @@ ROWS: tuple[Row, ...] = (
     *_rows("privacy.differentialPrivacy", "unit epsilon delta", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "clipNorm noiseMultiplier", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "metrics evaluatedVersions", SECTION, INHERITED_WHOLE, SIMULATED),
+    Row("privacy.differentialPrivacy.sharedNoise", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("parent", VALUE, OWN, _NO_GROUPS),
     *_rows("termination", "maxRounds maxDurationSeconds tooFewLearnersSeconds", NOTHING, OWN, SIMULATED),
     *_rows("termination", "targetMetric plateau", NOTHING, OWN, SIMULATED),

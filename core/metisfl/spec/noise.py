@@ -12,6 +12,8 @@ class Facts:
     """What an offer tells a site. It may name the `unit` and the `budget`."""
     at_learners: bool = False
     """Each learner adds noise to its update, enforces its own budget, and reports what it has spent."""
+    shared: bool = False
+    """That noise is only a share, and suffices in a masked sum."""
     at_controller: bool = False
     """The controller reads and clips the updates, and adds noise to their sum."""
     secret_participants: bool = False
@@ -21,6 +23,12 @@ class Facts:
 class Noise(Enum):
     NONE = Facts("no differential privacy")
     LEARNERS = Facts("differential privacy for each {unit}, with noise from this site: {budget}", at_learners=True)
+    SHARED = Facts(
+        "differential privacy for each {unit}: {budget}. This site adds only a share of the noise, so ε rests on the "
+        "masks, and on at most {colluders} of the sites colluding with the coordinator",
+        at_learners=True,
+        shared=True,
+    )
     CONTROLLER = Facts(
         "no noise from this site; the controller says that it adds noise to hide whole sites: {budget}",
         at_controller=True,
@@ -35,4 +43,6 @@ class Noise(Enum):
 def noise_of(privacy: DifferentialPrivacySpec | None) -> Noise:
     if privacy is None:
         return Noise.NONE
+    if privacy.shared_noise is not None:
+        return Noise.SHARED
     return Noise.CONTROLLER if privacy.unit is PrivacyUnit.LEARNER else Noise.LEARNERS

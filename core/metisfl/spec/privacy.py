@@ -54,6 +54,16 @@ class MetricsMode(StrEnum):
     PRIVATE = "Private"
 
 
+class SharedNoiseSpec(SpecModel):
+    """Each learner adds only a share of the noise, because masks hide its update. A round is one step of DP-SGD on the
+    examples of all participants, and training.batchSize counts those of all together. The learners' own optimisers are
+    not used; aggregation.serverOptimizer can take their place. ε then rests on the masks."""
+
+    colluders: Annotated[int, Field(ge=1, le=MAX_LEARNERS // 5)] = 1
+    """Number of learners that may tell the controller their noise. Any secureAggregation.minContributors minus
+    colluders learners together add the whole noise. It is at least 1, because each learner knows its own noise."""
+
+
 class DifferentialPrivacySpec(SpecModel):
     """Noise limits what the models reveal about one unit of the data."""
 
@@ -87,6 +97,15 @@ class DifferentialPrivacySpec(SpecModel):
     evaluated_versions: Annotated[int, Field(ge=1, le=1000)] | None = None
     """With metrics Private: how many versions are evaluated, the last one and evenly spaced ones before it. The noise
     grows with the square root of this number. Default: 1."""
+
+    shared_noise: SharedNoiseSpec | None = None
+    """With masks and unit Example or Person: learners share the noise, which gives nearly the accuracy of pooled
+    data."""
+
+    @property
+    def colluders(self) -> int:
+        """0 if each learner adds the whole noise."""
+        return self.shared_noise.colluders if self.shared_noise else 0
 
     @property
     def private_evaluations(self) -> int:

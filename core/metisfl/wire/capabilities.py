@@ -149,6 +149,14 @@ PERSONS = Capability(
     since="0.3.0",
     meaning="protect all rows of a person together",
 )
+SHARED_NOISE = Capability(
+    pb.CAPABILITY_SHARED_NOISE,
+    name="SharedNoise",
+    since="0.4.0",
+    meaning="submit the sum of its clipped gradients",
+    of_class=True,
+    examples=f"{PRIVATE_TRAINING.examples} from release 0.4.0 on",
+)
 PRIVATE_STATISTICS = Capability(
     pb.CAPABILITY_PRIVATE_STATISTICS,
     name="PrivateStatistics",
@@ -204,6 +212,7 @@ KNOWN = (
     PRIVATE_TRAINING,
     OVERLAP,
     PERSONS,
+    SHARED_NOISE,
     PRIVATE_STATISTICS,
     PRIVATE_METRICS,
     SWARM,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from types import MappingProxyType
 from typing import TypeAlias
 
@@ -39,9 +39,18 @@ class ArrayGradients:
 
     def noisy_mean(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
         """The gradient for one step on the latest of the task's batches."""
+        return self._named(privacy.noisy_mean_of_units(self._of_units(batch, privacy), self._size))
+
+    def clipped_sums(self, batch: Array, privacy: PrivateTraining) -> dict[str, Array]:
+        """The argument of `privacy.submit` for the task's batch."""
+        return self._named(privacy.clipped_sum_of_units(self._of_units(batch, privacy), self._size))
+
+    def _of_units(self, batch: Array, privacy: PrivateTraining) -> Iterator[Array]:
         model = _read_only(self._model)
-        mean = privacy.noisy_mean_of_units((self._flat(model, rows) for rows in privacy.units(batch)), self._size)
-        return {name: mean[part].reshape(model[name].shape) for name, part in self._slices.items()}
+        return (self._flat(model, rows) for rows in privacy.units(batch))
+
+    def _named(self, flat: Array) -> dict[str, Array]:
+        return {name: flat[part].reshape(self._model[name].shape) for name, part in self._slices.items()}
 
     def check(self, examples: int) -> None:
         """Also raises ValueError if the gradient of some of the `examples` is not the mean of their own gradients."""

@@ -45,6 +45,7 @@ class NumpyLearner(Learner):
         Capability.PROXIMAL_TERM,
         Capability.CONTROL_VARIATES,
         Capability.PRIVATE_TRAINING,
+        Capability.SHARED_NOISE,
     )
 
     def __init__(
@@ -98,6 +99,9 @@ class NumpyLearner(Learner):
         for batch in task.batches(self.train_examples):
             if task.privacy is None:
                 gradients = self.gradient(model, inputs[batch], targets[batch])
+            elif task.privacy.is_shared:
+                task.privacy.submit(self._private_gradients(model).clipped_sums(batch, task.privacy))
+                continue
             else:
                 gradients = self._private_gradients(model).noisy_mean(batch, task.privacy)
             for name, gradient in gradients.items():

@@ -11,11 +11,13 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
+from metisfl.differential_privacy.accountant import as_divergences
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import statistics_cost
+from metisfl.federation.shared_steps import shared_step
 from metisfl.federation.terms import required_capabilities, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.spec import Federation
+from metisfl.spec import Federation, FederationSpec
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import announced, refusal
 from metisfl.wire.layout import Buffer, Layout
@@ -113,6 +115,9 @@ def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner)
     if (privacy := terms.differential_privacy) is not None and terms.private_statistics:
         with suppress(BudgetSpentError):  # The training then exceeds the budget, too.
             plan.divergences.extend(statistics_cost(privacy.epsilon, privacy.delta))
+    if terms.colluders:
+        examples = learner.description.train_examples * participants(federation.spec)
+        plan.shared.CopyFrom(shared_step(federation.spec, examples, 1, as_divergences(plan.divergences)).message())
     task = pb.Task(round=1, training=training_of(federation.spec.training, seed=0).message(), privacy=plan)
     try:
         with TemporaryDirectory() as folder:
@@ -120,6 +125,18 @@ def first_charge(federation: Federation, terms: Terms, learner: PreparedLearner)
     except OutOfBudgetError:
         message = "one round would exceed the privacy budget: raise epsilon or noiseMultiplier, or train less"
         raise FatalError(ExitCode.REFUSED, message) from None
+
+
+def participants(spec: FederationSpec) -> int:
+    """About how many learners take part in a round."""
+    selection, count = spec.selection, spec.total_learners
+    if selection.random is not None:
+        count = math.ceil(float(selection.random.fraction) * count)
+    elif selection.per_group is not None:
+        count = sum(min(group.size, selection.per_group.learners) for group in spec.training_groups)
+    elif member := selection.round_robin or selection.power_of_choice or selection.custom:
+        count = member.learners
+    return min(spec.total_learners, count + spec.protocol.synchronous_or_default.over_select)
 
 
 def same_metrics(one: Mapping[str, float], other: Mapping[str, float]) -> bool:

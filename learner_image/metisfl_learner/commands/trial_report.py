@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import replace
@@ -9,6 +10,7 @@ from typing import TypeVar
 
 import numpy as np
 
+from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_noise, statistics_cost, statistics_noise
 from metisfl.display.formatting import number, size
@@ -184,12 +186,37 @@ def _privacy(federation: Federation, plan: PrivateTraining) -> Iterator[str]:
     lasts = _lasts(budget, budget.trainings(plan.sampling_rate, plan.noise_multiplier, plan.steps), planned)
     unit = privacy.unit.lower()
     yield _row("privacy", f"{lasts} of {plural(plan.steps, 'step')}, each on {plan.sampling_rate:.1%} of the {unit}s")
-    yield _noise(plan.noise_multiplier, plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size, "gradient")
+    if plan.shared is None:
+        yield _noise(
+            plan.noise_multiplier, plan.noise_multiplier * plan.clip_norm / plan.expected_batch_size, "gradient"
+        )
+    yield from _sharing(federation, plan, budget)
     if versions := privacy.private_evaluations:
         noise = metrics_noise(budget.epsilon, budget.delta, versions)
         yield _row("metrics", f"each learner adds ± {noise:.3g} to each count, for {plural(versions, 'version')}")
     if budget.delta * plan.examples >= 1:
         yield f"warning: with {plural(plan.examples, unit)}, delta should be well below {1 / plan.examples:.1g}"
+
+
+def _sharing(federation: Federation, plan: PrivateTraining, budget: Budget) -> Iterator[str]:
+    """The noise in a sum, compared with that of DP-SGD on the pooled examples."""
+    spec, learners = federation.spec, trial.participants(federation.spec)
+    needed = spec.secure_aggregation.min_contributors if spec.secure_aggregation else learners
+    shares = plan.shared.shares if plan.shared else needed - 1
+    if shares < 2 or any(group.aggregator for group in spec.learner_groups):
+        return
+    own, shared = math.sqrt(learners), math.sqrt(learners / shares)
+    if plan.shared is None:
+        yield _row("sharing", f"{learners} learners add {own:.3g} times the noise of training on their pooled data")
+        yield _row("", f"with sharedNoise, 1 colluder and minContributors {needed}, they would add {shared:.3g} times")
+        return
+    deviation = shared * plan.noise_multiplier * plan.clip_norm / (learners * plan.expected_batch_size)
+    yield _noise(plan.noise_multiplier, deviation, "gradient") + f", if all {learners} learners have this size"
+    yield _row("sharing", f"{learners} learners add {shared:.3g} times the noise of training on their pooled data")
+    yield _row("", f"without sharedNoise, they would add {own:.3g} times")
+    rounds = min(spec.termination.max_rounds, budget.trainings(plan.sampling_rate, plan.noise_multiplier, 1))
+    exposed = epsilon_of(budget.spent + rounds * plan.shared.cost_without_masks, budget.delta)
+    yield _row("", f"ε rests on the masks, and is {exposed:.3g} without them")
 
 
 def _privacy_of_learners(federation: Federation) -> Iterator[str]:

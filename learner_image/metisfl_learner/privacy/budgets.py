@@ -5,11 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from metisfl.differential_privacy.accountant import Divergences, as_divergences, divergences
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
+from metisfl.differential_privacy.shared_noise import DEVIATION, SharedStep
 from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE, Account, BudgetFile, bounds_persons, largest, total
@@ -36,15 +37,20 @@ class Steps:
     count: int
     rounds_left: int
     rounds: int
+    shared: SharedStep | None = field(default=None, kw_only=True)
 
     @classmethod
     def of(cls, task: pb.Task, rate: float, count: int) -> Steps:
         rounds = max(task.privacy.rounds, task.round, 1)
         return cls(rate, count, rounds - max(task.round, 1) + 1, rounds)
 
+    def of_shared(self, step: SharedStep) -> Steps:
+        return replace(self, rate=step.sampling_rate, shared=step)
+
     def noise(self, budget: Budget, terms: pb.DifferentialPrivacy) -> float:
-        """Raises BudgetSpentError."""
-        return terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
+        """With shared noise: that of a sum, to which this learner adds what is missing. Raises BudgetSpentError."""
+        own = terms.noise_multiplier or budget.noise_for(self.rate, self.count, self.rounds_left, self.rounds)
+        return own if self.shared is None else max(own, self.shared.noise_multiplier)
 
     def account(self, uid: str) -> str:
         """The name of the account that pays in the federation with this UID."""
@@ -216,7 +222,10 @@ class Budgets:
             self._compare_with_dataset(terms, steps, noise, after, warn)
         if noise > _NOTICEABLE * planned:
             warn("NoiseRaised", "the rest of the site's own privacy budget needs more noise than the federation's")
-        return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent))
+        elif steps.shared is not None and steps.shared.deviation(noise) > _NOTICEABLE * DEVIATION:
+            warn("NoiseRaised", "the rest of this learner's privacy budget needs more than its share of the noise")
+        order = None if steps.shared is None else after.order
+        return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent, order=order))
 
     def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:
         """The controller reports the largest ε of any learner, which is too low if several have the same rows. `own`

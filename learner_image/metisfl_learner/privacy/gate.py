@@ -104,6 +104,7 @@ class Gate:
         self._accept_analyses(terms)
         if self._rules is not None:
             self._rules.check_terms(terms)
+            self._rules.check_identities(terms, self.safeguards.identities)
             if terms.evaluator and self.protects_training_rows:
                 log.warning(
                     "this learner is an evaluator, and the policy's differentialPrivacy does not cover the examples "
@@ -281,8 +282,15 @@ class Gate:
         )
         rate, count, noise, epsilon = steps.rate, steps.count, charge.noise_multiplier, charge.spent.epsilon
         context.logger.info("%d steps with noise multiplier %.3g; ε %.3g is spent", count, noise, epsilon)
+        shares = {} if steps.shared is None else {"shares": steps.shared.shares}
         self.ledger.write(
-            "charge", taskId=task.task_id, steps=count, samplingRate=rate, noiseMultiplier=noise, epsilon=epsilon
+            "charge",
+            taskId=task.task_id,
+            steps=count,
+            samplingRate=rate,
+            noiseMultiplier=noise,
+            epsilon=epsilon,
+            **shares,
         )
         return charge
 

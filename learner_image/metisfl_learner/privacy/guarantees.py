@@ -25,6 +25,8 @@ class Guarantees:
     encryption: bool = False
     persons: bool = False
     private_metrics: bool = False
+    colluders: int = 0
+    """0 unless the noise is shared."""
 
     def lost_in(self, offered: Guarantees) -> str | None:
         """How `offered` is weaker than these; None if it is not."""
@@ -47,6 +49,13 @@ class Guarantees:
             return "privacy.differentialPrivacy.unit was Person before, and is now Example"
         if self.private_metrics and not offered.private_metrics:
             return "this learner's metrics had noise before, and now they would be exact"
+        if self.epsilon and offered.colluders and not self.colluders:
+            return "this learner added the whole noise before, and now privacy.differentialPrivacy.sharedNoise is set"
+        if 0 < offered.colluders < self.colluders:
+            return (
+                f"privacy.differentialPrivacy.sharedNoise.colluders was {self.colluders} before, and is now "
+                f"{offered.colluders}"
+            )
         for name, before, now in (("epsilon", self.epsilon, offered.epsilon), ("delta", self.delta, offered.delta)):
             if 0 < before < now:
                 return f"privacy.differentialPrivacy.{name} was {before:g} before, and is now {now:g}"
@@ -66,6 +75,7 @@ class Guarantees:
                 bool(found.encryption),
                 bool(found.persons),
                 bool(found.private_metrics),
+                int(found.colluders),
             )
         except (FileNotFoundError, NotADirectoryError):
             return cls()
@@ -80,6 +90,6 @@ class Guarantees:
         """Raises OSError."""
         file.parent.mkdir(parents=True, exist_ok=True)
         # Earlier releases refuse a file with these keys, which is right only if they would have to enforce them.
-        newer = ("persons", "private_metrics")
+        newer = ("persons", "private_metrics", "colluders")
         stored = {name: value for name, value in asdict(self).items() if value or name not in newer}
         files.write_text(file, json.dumps(stored) + "\n")

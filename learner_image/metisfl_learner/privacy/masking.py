@@ -10,7 +10,7 @@ import asyncio
 import json
 from collections.abc import Mapping
 from copy import copy
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -67,6 +67,7 @@ class Comparison:
         # Not `stable_split`: a site that began with release 0.2 keeps its own.
         common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
         common += [noise.noise_multiplier, noise.persons]
+        common += [noise.colluders] if noise.colluders else []
         # A learner that joins during the sums may know statistics that the others do not have yet.
         scaled = [*common, terms.statistics, terms.preparation]
         return cls(json.dumps(common), json.dumps(scaled), not terms.passes_attestations, is_required)
@@ -82,8 +83,11 @@ class Masks(Protection):
         warn: Warn,
         identities: Identities | None = None,
         comparison: Comparison | None = None,
+        *,
+        colluders: int = 0,
     ) -> None:
-        """`identities`: if this learner knows the others' identity keys."""
+        """`identities`: if this learner knows the others' identity keys. `colluders`: with shared noise."""
+        self._colluders = colluders
         self._terms = terms
         self._identities = identities
         self._comparison = comparison or Comparison()
@@ -157,6 +161,8 @@ class Masks(Protection):
             return
         self._identities.check(roster)  # A stranger is not to be taken for an earlier learner.
         problem = f"the release of {count} of {len(roster.members)} learners does not attest what they were told"
+        if self._colluders:
+            raise SecureAggregationError(f"{problem}, so they would not add their shares of the noise; upgrade them")
         if self._comparison.is_required:
             raise SecureAggregationError(
                 f"{problem}, and this site's policy sets secureAggregation.requireAttestations; upgrade them"
@@ -197,10 +203,21 @@ class Masks(Protection):
             raise SecureAggregationError(f"there are no keys to mask the result of task {result.task_id}")
         await session.exchanged.wait()
         if session.content is None:
+            self._claim_share(session, result)
             session.content = asyncio.ensure_future(asyncio.to_thread(self._mask, session, result, encoder))
         content, report = await asyncio.shield(session.content), copy(result.report)
         report.attestation = session.secrets.attest()
         return replace(result, content=content, report=report)
+
+    def _claim_share(self, session: _Session, result: Result) -> None:
+        assert session.roster is not None
+        if result.share is not None:
+            if any(shift > 0 for shift in session.roster.shifts):
+                raise SecureAggregationError("the roster asks to round a share of the noise a second time")
+            most_shares = self._terms.min_contributors - self._colluders
+            result.share.claim(result.report.examples, len(session.roster.members), most_shares)
+        elif self._colluders:
+            raise SecureAggregationError("this learner's update lacks its share of the noise")
 
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
         session, masked = self._session_of_sum(task_id), words.copy()
@@ -229,7 +246,9 @@ class Masks(Protection):
         clipped = 0
         for segment, part in masked_parts(layout):
             values = segment.of(update)
-            if is_quantised(segment):
+            if is_quantised(segment) and result.share is not None:
+                result.share.write(layout, segment, vector[part])
+            elif is_quantised(segment):
                 clipped += quantisation.quantise(values, weight, vector[part], result.content.scale)
             elif (index := fixed_point.first_overflow(values)) is not None:
                 raise SecureAggregationError(
@@ -246,7 +265,8 @@ class Masks(Protection):
                 "rate, or use a larger privacy.secureAggregation.clippingRange",
                 private=f"{clipped} of {len(vector)} values",
             )
-        told = Told(self._statement(session, result.trained_from), self._comparison.for_training)
+        step = () if result.share is None else astuple(result.share.step)
+        told = Told(self._statement(session, (*result.trained_from, *step)), self._comparison.for_training)
         if (packing := _packing(session.roster, encoder)) is not None:
             vector = packing.pack(masked_values(section))
         session.secrets.mask(vector, self._threads, told, packing is not None)

@@ -23,6 +23,7 @@ from metisfl_learner.tables.options import could_filter, could_rename
 from metisfl_learner.terms import Terms, has_expressions
 
 if TYPE_CHECKING:
+    from metisfl.secure_aggregation.identities import Identities
     from metisfl.sites.policy import PolicySpec
 
 _ANY_VALUE = "*"
@@ -98,6 +99,19 @@ class Rules:
             # Otherwise, the federation could name a column in which every row is another person.
             if terms.protected_person and self.spec.protected_person == "":
                 raise PolicyError("table.person", "with unit Person, the policy must name the column of the persons")
+
+    def check_identities(self, terms: Terms, identities: Identities | None) -> None:
+        """Without identity keys, a modified controller could pose as the learners that add the rest of the noise."""
+        allowed = self.spec.differential_privacy and self.spec.differential_privacy.shared_noise
+        if not (terms.colluders and allowed):
+            return
+        if identities is None:
+            raise PolicyError("differentialPrivacy.sharedNoise", "the learner needs --identity and --peers")
+        if allowed.min_colluders > identities.most_colluders:
+            raise PolicyError(
+                "differentialPrivacy.sharedNoise.minColluders",
+                f"with {len(identities.known)} identity keys, the masks withstand at most {identities.most_colluders}",
+            )
 
     def check_table(self, declaration: str, *, collects: bool) -> None:
         """`declaration`: `spec.table` as JSON. `collects`: whether the learner would contribute to its statistics."""
@@ -270,6 +284,16 @@ class Rules:
             )
         if required.unit == "Person" and not offered.persons:
             raise PolicyError("differentialPrivacy.unit", "the federation has Example, and must have Person")
+        if offered.colluders and required.shared_noise is None:
+            raise PolicyError(
+                "differentialPrivacy.sharedNoise",
+                "the federation shares the noise, so ε would rest on the masks, which the policy does not allow",
+            )
+        if required.shared_noise is not None and 0 < offered.colluders < required.shared_noise.min_colluders:
+            raise PolicyError(
+                "differentialPrivacy.sharedNoise.minColluders",
+                f"the federation has {offered.colluders}, and must have {required.shared_noise.min_colluders} or more",
+            )
         limits = (("maxEpsilon", offered.epsilon, required.max_epsilon), ("delta", offered.delta, required.delta))
         for name, value, limit in limits:
             if value > float(limit):

@@ -55,6 +55,10 @@ class Safeguards:
         return (Need(IDENTITY_KEYS, "this learner has an identity key", "join without it"),)
 
     @property
+    def identities(self) -> Identities | None:
+        return self._identities
+
+    @property
     def key_fingerprint(self) -> str:
         """Empty without a model key."""
         return "" if self._key is None else self._key.fingerprint
@@ -129,7 +133,8 @@ class Safeguards:
         log.info("updates are masked: the controller learns only the sum of several learners' updates")
         required = copy(terms.secure_aggregation)
         required.min_contributors = max(self._guarantees.min_contributors, policy.min_contributors if policy else 0)
-        return Masks(required, threads, warn, self._identities, Comparison.of(terms, is_required=is_required))
+        comparison = Comparison.of(terms, is_required=is_required)
+        return Masks(required, threads, warn, self._identities, comparison, colluders=terms.colluders)
 
     def _offered(self, terms: Terms) -> Guarantees:
         budget = terms.differential_privacy or pb.DifferentialPrivacy()
@@ -139,6 +144,7 @@ class Safeguards:
             encryption=terms.encryption is not None,
             persons=budget.persons,
             private_metrics=terms.private_metrics,
+            colluders=budget.colluders,
         )
         if terms.secure_aggregation is None:
             return noise

@@ -174,12 +174,15 @@ class TaskTracker:
             and self.evaluation.task_id == task.task_id
         ):
             return [Answer(pb.LearnerMessage(evaluation=self.evaluation))]
+        if task.continues in self.held and not self.held[task.continues].can_continue_as(task):
+            return [self._forget(task.continues, "the new sum needs new noise"), *self._begin(task)]
         if task.continues in self.held:
             result = replace(self.held[task.continues], task_id=task.task_id)
             forget = self._forget(task.continues, "it goes on as another task")
             self.held[task.task_id] = result
             return [forget, Continue(task.task_id), Send(result)]
-        if task.continues and self.running is not None and self.running.task_id == task.continues:
+        is_same_step = self.running is not None and self.running.privacy.shared == task.privacy.shared
+        if task.continues and self.running is not None and self.running.task_id == task.continues and is_same_step:
             self.running.task_id = task.task_id
             return [Continue(task.task_id), *extend]
         actions = self._cancel("another task replaces it")

@@ -47,6 +47,7 @@ from metisfl_learner.timeline import Timeline
 from metisfl_learner.training_checks import terms_required
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
+from metisfl_learner.updates.share import Share
 from metisfl_learner.usage import Usage
 from metisfl_learner.user_code import checks, frozen
 from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
@@ -147,6 +148,7 @@ def context_of(
         evaluator=terms.evaluator,
         federation_uid=terms.federation_uid,
         private_training=terms.differential_privacy is not None,
+        shared_noise=terms.colluders > 0,
         private_metrics=terms.private_metrics,
         warnings=PendingWarnings(private_study=is_private),
         fixed_seeds=fixed_seeds,
@@ -355,7 +357,13 @@ def fit(
     if prepared.context.private_training:
         private_results.check(prepared.layout, privacy, outcome, prepared.weights(model), prepared.weights(trained))
         private_results.restrict(report, training, outcome)
-    return Trained(trained, report)
+    if privacy is None or privacy.shared is None:
+        return Trained(trained, report)
+    share = Share.of(privacy, prepared.layout, prepared.description.unsent.ties)
+    report.step_size = privacy.shared.step_size(privacy.clip_norm)
+    # The mean of such models, weighted by the examples, is the step of all learners.
+    share.apply(prepared.layout, trained, -report.step_size / privacy.examples)
+    return Trained(trained, report, share)
 
 
 def encode(prepared: PreparedLearner, task: pb.Task, outcome: Trained, received: ReceivedModel) -> Result:
@@ -373,7 +381,7 @@ def encode(prepared: PreparedLearner, task: pb.Task, outcome: Trained, received:
             rate=task.training.learning_rate,
         )
     content = prepared.encoder.trained(task.task_id, trained, model, change)
-    return Result(task.task_id, task.model_version, task.model_version + 1, content, report)
+    return Result(task.task_id, task.model_version, task.model_version + 1, content, report, share=outcome.share)
 
 
 def train_baseline(

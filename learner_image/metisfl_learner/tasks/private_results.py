@@ -22,6 +22,12 @@ def check(
             raise LearnerError("the group has trained without differential privacy; run `metisfl join` again")
         return
     changed = [each for each in layout.tensors if not np.array_equal(received[each.name], trained[each.name])]
+    if privacy.is_shared and (changed or not privacy.was_followed(0)):
+        raise LearnerError(
+            "with differentialPrivacy.sharedNoise, train() must pass the clipped sum of task.batches() to "
+            "task.privacy.submit(), and return the weights unchanged; if the class overrides train(), it must call "
+            "the adapter's"
+        )
     for tensor in changed:
         if not (tensor.trainable and is_float(trained[tensor.name].dtype)):
             raise LearnerError(f"train() changed '{tensor.name}', which is not trainable and therefore has no noise")

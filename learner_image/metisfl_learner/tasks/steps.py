@@ -9,12 +9,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import CONFUSION_MATRIX
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR
+from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Progress, TaskCancelled
 from metisfl_learner.privacy.budgets import Steps
 from metisfl_learner.privacy.gate import Gate
@@ -108,10 +110,12 @@ class TaskSteps:
         assert budget.persons == (persons is not None)
         rate, count = execution.private_steps(prepared, self.task)
         steps = Steps.of(self.task, rate, count)
+        if budget.colluders:
+            steps = steps.of_shared(_shared_step(self.task))
         used = self.gate.begin_private_steps(steps, examples)
         charge = self.gate.charge(self.task, steps, prepared.context)
-        noise = charge.noise_multiplier
-        privacy = PrivateTraining(examples, rate, count, budget.clip_norm, noise, persons.train if persons else None)
+        noise, units = charge.noise_multiplier, persons.train if persons else None
+        privacy = PrivateTraining(examples, steps.rate, count, budget.clip_norm, noise, units, shared=steps.shared)
         return PaidTraining(privacy, charge.spent, used)
 
     def train(
@@ -175,6 +179,16 @@ class TaskSteps:
                 source,
                 name,
             )
+
+
+def _shared_step(task: pb.Task) -> SharedStep:
+    """Raises FatalError."""
+    try:
+        if task.training.steps != 1:
+            raise ValueError("a task with shared noise has one step")
+        return SharedStep.of(task.privacy.shared)
+    except ValueError as error:
+        raise FatalError(ExitCode.REFUSED, f"the controller's task is invalid: {error}") from error
 
 
 def _metrics(evaluation: pb.Evaluation) -> str:

@@ -8,6 +8,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.updates.encoder import Content
+from metisfl_learner.updates.share import Share
 
 
 @dataclass(frozen=True)
@@ -30,6 +31,7 @@ class Trained:
 
     model: Buffer
     report: pb.TrainingReport
+    share: Share | None = None
 
 
 @dataclass(frozen=True)
@@ -52,11 +54,17 @@ class Result:
     merged: bool = False
     """It is the mean of a round's updates."""
     encrypted: bool = False
+    share: Share | None = None
+    """With shared noise: what is masked. `content` is then the same as an update, which only simulations use."""
 
     @property
     def initial(self) -> bool:
         """Whether this is an initial model, and not the result of training."""
         return self.produces == 0
+
+    def can_continue_as(self, task: pb.Task) -> bool:
+        """Whether another task may use this result. A share of the noise belongs to one step and to one sum."""
+        return self.share is None or (not self.share.is_masked and self.share.step.message() == task.privacy.shared)
 
     def header(self, content: Content, lease_id: str = "", *, granted: bool = False) -> pb.UploadHeader:
         """Of the upload of `content`, which is one of this result's. `granted`: by its task."""

@@ -19,6 +19,7 @@ from metisfl_controller.aggregation.registry import masked_rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.shared_noise import shared_sum
 from metisfl_controller.conductor.summation.clear import ClearSummation
 from metisfl_controller.conductor.summation.masking_steps import StepEncoder, event_of
 from metisfl_controller.conductor.versions import Versions
@@ -53,6 +54,7 @@ class MaskedSummation(ClearSummation):
     ) -> None:
         assert spec.secure_aggregation is not None
         self._clipping_range = float(spec.secure_aggregation.clipping_range)
+        self._shares_noise = spec.noise.facts.shared
         self._versions = versions
         self._engine = versions.engine
         self._committed = versions.committed
@@ -140,11 +142,13 @@ class MaskedSummation(ClearSummation):
             Contribution(relative_weight(report.examples, masked.largest_examples), report.batches)
             for report in masked.reports.values()
         ]
-        await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions))
+        shared = shared_sum(masked.reports.values()) if self._shares_noise else None
+        await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions, shared))
         self._warn_of_dominant_weight(masked, contributions)
         if self._packs:
             magnitudes = await self._engine.run(self._rule.magnitudes)
-            self._connections.handle(masks.SumMeasured(shifts_after(magnitudes, len(contributions), self._room)))
+            shifts = shifts_after(magnitudes, len(contributions), self._room, exact=self._shares_noise)
+            self._connections.handle(masks.SumMeasured(shifts))
 
     def _warn_of_dominant_weight(self, masked: masks.MaskedSum, contributions: Sequence[Contribution]) -> None:
         # FedNova also divides updates by their steps, but that only makes their sizes comparable.

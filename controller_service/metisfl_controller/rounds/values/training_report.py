@@ -22,6 +22,8 @@ class TrainingReport:
     """The number of different examples in the steps; 0 if the learner has not sent it."""
     attestation: bytes = field(default=b"", kw_only=True)
     """With identity keys: the learner's signature of what it was told (`metisfl.secure_aggregation.identities`)."""
+    step_size: float = field(default=0.0, kw_only=True)
+    """With shared noise: see `SharedStep.step_size`."""
 
     def combined_with(self, later: TrainingReport) -> TrainingReport:
         """The sum of both, for a learner with several updates in one version."""

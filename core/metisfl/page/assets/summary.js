@@ -92,7 +92,9 @@ function showFigures(state) {
     const { epsilon, budget, delta, unit, unknown, covers = [], notCovered = [] } = federation.privacy;
     const remark = `of ${budget} per ${unit.toLowerCase()}, δ ${delta}${unknown ? "; the total is unknown" : ""}`;
     figures.push({ label: "privacy spent", value: `ε ${unknown ? "≥ " : ""}${epsilon.toPrecision(3)}`, remark });
-    setText(find("#guarantee"), `ε covers ${covers.join(", ")}. It does not cover ${notCovered.join(", ")}.`);
+    const exposed = federation.privacy.epsilonWithoutMasks;
+    const masks = exposed ? ` It rests on the masks, and is ${exposed.toPrecision(3)} without them.` : "";
+    setText(find("#guarantee"), `ε covers ${covers.join(", ")}. It does not cover ${notCovered.join(", ")}.${masks}`);
     show(find("#guarantee"), covers.length > 0);
   }
   if (!final && !run && !absent && (hasRounds || federation.desiredLearners)) {

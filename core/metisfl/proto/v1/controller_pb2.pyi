@@ -49,6 +49,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.differential_privacy."""
     CAPABILITY_PERSONS: _Capability.ValueType  # 37
     """DifferentialPrivacy.persons."""
+    CAPABILITY_SHARED_NOISE: _Capability.ValueType  # 38
+    """DifferentialPrivacy.colluders."""
     CAPABILITY_TABLES: _Capability.ValueType  # 8
     """JoinResponse.table, and the call Sums."""
     CAPABILITY_STABLE_SPLIT: _Capability.ValueType  # 52
@@ -102,6 +104,8 @@ CAPABILITY_PRIVATE_TRAINING: Capability.ValueType  # 30
 """JoinResponse.differential_privacy."""
 CAPABILITY_PERSONS: Capability.ValueType  # 37
 """DifferentialPrivacy.persons."""
+CAPABILITY_SHARED_NOISE: Capability.ValueType  # 38
+"""DifferentialPrivacy.colluders."""
 CAPABILITY_TABLES: Capability.ValueType  # 8
 """JoinResponse.table, and the call Sums."""
 CAPABILITY_STABLE_SPLIT: Capability.ValueType  # 52
@@ -669,6 +673,7 @@ class DifferentialPrivacy(_message.Message):
     NOISE_MULTIPLIER_FIELD_NUMBER: _builtins.int
     PRIVATE_EVALUATIONS_FIELD_NUMBER: _builtins.int
     PERSONS_FIELD_NUMBER: _builtins.int
+    COLLUDERS_FIELD_NUMBER: _builtins.int
     epsilon: _builtins.float
     delta: _builtins.float
     clip_norm: _builtins.float
@@ -679,6 +684,8 @@ class DifferentialPrivacy(_message.Message):
     """If not 0: evaluations have only a histogram with noise (metisfl.metrics.private), for so many versions."""
     persons: _builtins.bool
     """The unit is a person. Batch sizes and all numbers of examples then count persons."""
+    colluders: _builtins.int
+    """If not 0: learners share the noise, and it suffices even if so many of them collude with the controller."""
     def __init__(
         self,
         *,
@@ -688,10 +695,11 @@ class DifferentialPrivacy(_message.Message):
         noise_multiplier: _builtins.float = ...,
         private_evaluations: _builtins.int = ...,
         persons: _builtins.bool = ...,
+        colluders: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clip_norm", b"clip_norm", "delta", b"delta", "epsilon", b"epsilon", "noise_multiplier", b"noise_multiplier", "persons", b"persons", "private_evaluations", b"private_evaluations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clip_norm", b"clip_norm", "colluders", b"colluders", "delta", b"delta", "epsilon", b"epsilon", "noise_multiplier", b"noise_multiplier", "persons", b"persons", "private_evaluations", b"private_evaluations"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -707,6 +715,7 @@ class PrivacyPlan(_message.Message):
     DIVERGENCES_FIELD_NUMBER: _builtins.int
     REPORTED_EPSILON_FIELD_NUMBER: _builtins.int
     HAS_UNREPORTED_FIELD_NUMBER: _builtins.int
+    SHARED_FIELD_NUMBER: _builtins.int
     rounds: _builtins.int
     """The number of the last planned round."""
     reported_epsilon: _builtins.float
@@ -717,6 +726,10 @@ class PrivacyPlan(_message.Message):
     def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
         """As in PrivacySpent. A learner without a record of this federation begins with these, for example after a restore."""
 
+    @_builtins.property
+    def shared(self) -> Global___SharedStep:
+        """With shared noise. It is the same for all tasks of a sum."""
+
     def __init__(
         self,
         *,
@@ -724,14 +737,46 @@ class PrivacyPlan(_message.Message):
         divergences: _abc.Iterable[_builtins.float] | None = ...,
         reported_epsilon: _builtins.float = ...,
         has_unreported: _builtins.bool = ...,
+        shared: Global___SharedStep | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["shared", b"shared"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "has_unreported", b"has_unreported", "reported_epsilon", b"reported_epsilon", "rounds", b"rounds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "has_unreported", b"has_unreported", "reported_epsilon", b"reported_epsilon", "rounds", b"rounds", "shared", b"shared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PrivacyPlan: _TypeAlias = PrivacyPlan  # noqa: Y015
+
+@_typing.final
+class SharedStep(_message.Message):
+    """A step of DP-SGD on the examples of all learners (metisfl.differential_privacy.shared_noise)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SAMPLING_RATE_FIELD_NUMBER: _builtins.int
+    NOISE_MULTIPLIER_FIELD_NUMBER: _builtins.int
+    SHARES_FIELD_NUMBER: _builtins.int
+    LEARNING_RATE_FIELD_NUMBER: _builtins.int
+    sampling_rate: _builtins.float
+    noise_multiplier: _builtins.float
+    shares: _builtins.int
+    """So many learners together add the whole noise."""
+    learning_rate: _builtins.float
+    def __init__(
+        self,
+        *,
+        sampling_rate: _builtins.float = ...,
+        noise_multiplier: _builtins.float = ...,
+        shares: _builtins.int = ...,
+        learning_rate: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["learning_rate", b"learning_rate", "noise_multiplier", b"noise_multiplier", "sampling_rate", b"sampling_rate", "shares", b"shares"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SharedStep: _TypeAlias = SharedStep  # noqa: Y015
 
 @_typing.final
 class PrivacySpent(_message.Message):
@@ -741,7 +786,10 @@ class PrivacySpent(_message.Message):
 
     EPSILON_FIELD_NUMBER: _builtins.int
     DIVERGENCES_FIELD_NUMBER: _builtins.int
+    ORDER_FIELD_NUMBER: _builtins.int
     epsilon: _builtins.float
+    order: _builtins.float
+    """With shared noise: the order at which the learner enforces its budget."""
     @_builtins.property
     def divergences(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
         """One for each order in metisfl.differential_privacy.accountant."""
@@ -751,10 +799,11 @@ class PrivacySpent(_message.Message):
         *,
         epsilon: _builtins.float = ...,
         divergences: _abc.Iterable[_builtins.float] | None = ...,
+        order: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "epsilon", b"epsilon"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["divergences", b"divergences", "epsilon", b"epsilon", "order", b"order"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1777,6 +1826,7 @@ class TrainingReport(_message.Message):
     ATTESTATION_FIELD_NUMBER: _builtins.int
     EVALUATION_FIELD_NUMBER: _builtins.int
     PRIVACY_FIELD_NUMBER: _builtins.int
+    STEP_SIZE_FIELD_NUMBER: _builtins.int
     examples: _builtins.int
     batches: _builtins.int
     epochs: _builtins.float
@@ -1789,6 +1839,8 @@ class TrainingReport(_message.Message):
     """
     attestation: _builtins.bytes
     """With identity keys: a signature of the model and the settings behind the masked update."""
+    step_size: _builtins.float
+    """With shared noise: a parameter moves by minus this number, times its sum, divided by the contributors' examples."""
     @_builtins.property
     def metrics(self) -> _containers.RepeatedCompositeFieldContainer[_model_pb2.Metric]: ...
     @_builtins.property
@@ -1823,10 +1875,11 @@ class TrainingReport(_message.Message):
         attestation: _builtins.bytes = ...,
         evaluation: Global___Evaluation | None = ...,
         privacy: Global___PrivacySpent | None = ...,
+        step_size: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "privacy", b"privacy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "batches", b"batches", "epochs", b"epochs", "evaluation", b"evaluation", "examples", b"examples", "metrics", b"metrics", "metrics_for_means", b"metrics_for_means", "privacy", b"privacy", "seconds", b"seconds", "step_size", b"step_size", "undefined_metrics", b"undefined_metrics", "used_examples", b"used_examples"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -40,7 +40,7 @@ from metisfl_learner.learner import (
 )
 from metisfl_learner.members import declare
 from metisfl_learner.pooling import pooled_names
-from metisfl_learner.training_checks import check_steps
+from metisfl_learner.training_checks import check_steps, warn_of_unused_optimizer
 
 
 class JaxLearner(Learner):
@@ -65,7 +65,12 @@ class JaxLearner(Learner):
     """
 
     framework = "jax"
-    supports = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES, Capability.PRIVATE_TRAINING)
+    supports = (
+        Capability.PROXIMAL_TERM,
+        Capability.CONTROL_VARIATES,
+        Capability.PRIVATE_TRAINING,
+        Capability.SHARED_NOISE,
+    )
 
     def __init__(
         self,
@@ -118,6 +123,12 @@ class JaxLearner(Learner):
         seed = seed_generators(self.context, task)
         self._batch_size = task.batch_size
         current = self._start(weights, task, seed)
+        if task.privacy is not None and task.privacy.is_shared:
+            if not self._steps.is_plain_sgd:
+                warn_of_unused_optimizer(self.context)
+            (rows,) = task.batches(self.train_examples)
+            task.privacy.submit(named_arrays(self._private_steps.clipped_sum(current, rows, task.privacy)))
+            return TrainingResult(weights, self.train_examples)
         settings = Settings(
             jax.random.key(seed),
             task.learning_rate,

@@ -43,6 +43,10 @@ class Steps:
         self._dtypes = jax.tree.map(lambda leaf: leaf.dtype, like)
         self._loss = loss
         self._optimizer = optimizer if callable(optimizer) else lambda learning_rate: optimizer
+        self.is_plain_sgd = (
+            getattr(optimizer, "__module__", "").partition(".")[0],
+            getattr(optimizer, "__name__", ""),
+        ) == ("optax", "sgd")
 
     def start(self, params: Tree, state: Tree, learning_rate: float) -> TrainState:
         """The state before the first step, with a new optimiser."""

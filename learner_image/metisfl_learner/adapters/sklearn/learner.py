@@ -87,7 +87,7 @@ class SklearnLearner(Learner):
     """
 
     framework = "sklearn"
-    supports = (Capability.PRIVATE_TRAINING,)
+    supports = (Capability.PRIVATE_TRAINING, Capability.SHARED_NOISE)
 
     def __init__(
         self,
@@ -102,7 +102,7 @@ class SklearnLearner(Learner):
         super().__init__(context)
         self._estimator, self._pooled_metrics = estimator, pooled_names(pooled_metrics, private=context.private_metrics)
         if context.private_training:
-            private_steps.require_private(estimator)
+            private_steps.require_private(estimator, shared_noise=context.shared_noise)
         self._data = {"train": _examples("train", train, estimator), "test": _examples("test", test, estimator)}
         self.train_examples, self.test_examples = (_length(x) for x, _ in self._data.values())
         context.person_ids.note_inputs(*(x for x, _ in self._data.values()))
@@ -116,7 +116,7 @@ class SklearnLearner(Learner):
         declare(self, "input_names", found)
         if self.test_examples and found.get(COLUMNS) == columns_of(x):
             self._data["test"] = names.in_order_of(x, self._data["test"][0]), self._data["test"][1]
-        trainable = estimators.trainable(self._model)
+        trainable = private_steps.trained(self._model) if context.shared_noise else estimators.trainable(self._model)
         self.not_trainable = [name for name in self.initial_weights() if name not in trainable]
         self._transformed: dict[str, _Transformed] = {}
         if not context.evaluator and self.train_examples < MIN_ROWS and estimators.starts_from_data(estimator):
@@ -136,6 +136,10 @@ class SklearnLearner(Learner):
         seed_generators(self.context, task)  # estimators without a random_state draw from NumPy's
         model, x, y = self._load(weights, "train")
         _, estimator = estimators.split(model)
+        if task.privacy is not None and task.privacy.is_shared:
+            sums = private_steps.clipped_sums(estimator, x, y, task, task.privacy)
+            task.privacy.submit({name: sums[attribute] for name, attribute in private_steps.trained(model).items()})
+            return TrainingResult(weights, self.train_examples)
         mass = float(weights.get(_MASS, self.train_examples))
         steps = self._fit(estimator, x, y, task, mass / self.train_examples)
         return TrainingResult(self._weights(model, mass), self.train_examples, batches=steps)

@@ -54,7 +54,7 @@ _UNDERFLOW = 1e-150
 """Added to norms, because the squares of smaller values are lost."""
 
 
-def require_private(model: Any) -> None:
+def require_private(model: Any, *, shared_noise: bool = False) -> None:
     """Raises ValueError unless this estimator or pipeline can be trained with differential privacy."""
     estimator = estimators.split(model)[1]
     name = type(estimator).__name__
@@ -65,6 +65,10 @@ def require_private(model: Any) -> None:
         raise ValueError(
             f"{name}: class_weight='balanced' counts the site's classes without noise, which differential privacy does "
             "not allow: give all sites the same dictionary as class_weight"
+        )
+    if shared_noise and (_penalties(estimator, 1)[0] or getattr(estimator, "positive", False)):
+        raise ValueError(
+            f"{name}: with shared noise, no step can set coefficients to zero: use neither L1 nor positive"
         )
     for step, transformer in model.steps[:-1] if isinstance(model, Pipeline) else ():
         if not _learns_nothing(transformer):
@@ -86,27 +90,56 @@ def _learns_nothing(transformer: Any) -> bool:
 def descend(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> None:
     """Take the task's steps in float64, and write the result into `coef_` and `intercept_`. `x`: an array or a CSR
     matrix, of the shape (rows, columns)."""
-    columns = x.shape[1]
-    weights = np.reshape(estimator.coef_, (-1, columns)).astype(np.float64)
-    if estimator.fit_intercept:
-        weights = np.column_stack([weights, np.ravel(estimator.intercept_)])
-    coefficients, rate = weights[:, :columns], task.learning_rate
+    weights = _weights(estimator, x.shape[1])
+    coefficients, rate = weights[:, : x.shape[1]], task.learning_rate
     l1, l2 = _penalties(estimator, privacy.examples)
     for batch in task.batches(len(y)):
-        rows = _rows(x[batch], intercept=estimator.fit_intercept)
-        with np.errstate(all="ignore"):  # Gradients that are not finite count as zero.
-            weights -= rate * _noisy_mean(_errors(estimator, rows @ weights.T, y[batch]), rows, privacy)
+        weights -= rate * privacy.with_noise(
+            privacy.clip_norm * _batch_sum(estimator, weights, x[batch], y[batch], privacy)
+        )
         # A proximal step, which is stable for every learning rate.
         coefficients[...] = _shrunk(coefficients, rate * l1) / (1 + rate * l2)
         if getattr(estimator, "positive", False):
             np.maximum(coefficients, 0, out=coefficients)
+    estimators.write(estimator, estimators.read(estimator) | _named(estimator, weights, x.shape[1]))
+
+
+def trained(model: Any) -> dict[str, str]:
+    """The names of the arrays that have a gradient, each with its attribute of the estimator."""
+    attributes = ("coef_", "intercept_") if estimators.split(model)[1].fit_intercept else ("coef_",)
+    return {name: own for name in estimators.trainable(model) if (own := name.rpartition(".")[2]) in attributes}
+
+
+def clipped_sums(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> dict[str, Array]:
+    """For shared noise, by the estimator's attributes. They include the gradient of the penalty, which does not depend
+    on the examples."""
+    _, l2 = _penalties(estimator, privacy.examples)
+    weights, columns = _weights(estimator, x.shape[1]), x.shape[1]
+    (batch,) = task.batches(len(y))
+    total = _batch_sum(estimator, weights, x[batch], y[batch], privacy)
+    # As much as the proximal step of `descend` shrinks the coefficients, which is stable for every learning rate.
+    penalty = l2 / (1 + task.learning_rate * l2) * weights[:, :columns]
+    total[:, :columns] += privacy.expected_batch_size / privacy.clip_norm * penalty
+    return _named(estimator, total, columns)
+
+
+def _weights(estimator: Any, columns: int) -> Array:
+    """A row for each output, in float64. The intercept is the last column, if there is one."""
+    weights = np.reshape(estimator.coef_, (-1, columns)).astype(np.float64)
+    return np.column_stack([weights, np.ravel(estimator.intercept_)]) if estimator.fit_intercept else weights
+
+
+def _named(estimator: Any, weights: Array, columns: int) -> dict[str, Array]:
     intercept = weights[:, columns] if estimator.fit_intercept else np.zeros(np.size(estimator.intercept_))
-    trained = {"coef_": coefficients, "intercept_": intercept}
-    estimators.write(
-        estimator,
-        estimators.read(estimator)
-        | {name: values.reshape(np.shape(getattr(estimator, name))) for name, values in trained.items()},
-    )
+    found = {"coef_": weights[:, :columns], "intercept_": intercept}
+    return {name: values.reshape(np.shape(getattr(estimator, name))) for name, values in found.items()}
+
+
+def _batch_sum(estimator: Any, weights: Array, x: Any, y: Array, privacy: PrivateTraining) -> Array:
+    """The sum of a batch's clipped gradients, in multiples of the clipping norm."""
+    rows = _rows(x, intercept=estimator.fit_intercept)
+    with np.errstate(all="ignore"):  # Gradients that are not finite count as zero.
+        return _clipped_sum(_errors(estimator, rows @ weights.T, y), rows, privacy)
 
 
 def _rows(x: Any, *, intercept: bool) -> Any:
@@ -139,16 +172,16 @@ def _errors(estimator: Any, scores: Array, y: Array) -> Array:
     return weighted
 
 
-def _noisy_mean(errors: Array, rows: Any, privacy: PrivateTraining) -> Array:
+def _clipped_sum(errors: Array, rows: Any, privacy: PrivateTraining) -> Array:
     shape = errors.shape[1], rows.shape[1]
     if privacy.persons is not None:
         # The closed form of the norm of a sum would be imprecise if a person's rows cancel each other.
         means = ((errors[own].T @ rows[own]).ravel() / len(own) for own in privacy.units(np.arange(len(errors))))
-        return privacy.noisy_mean_of_units(means, shape[0] * shape[1]).reshape(shape)
+        return privacy.clipped_sum_of_units(means, shape[0] * shape[1]).reshape(shape)
     norms = _norms(errors) * _norms(rows)
     finite = np.flatnonzero(np.isfinite(norms))
-    factors = privacy.clip_norm / np.maximum(norms[finite], privacy.clip_norm)
-    return privacy.with_noise((errors[finite] * factors[:, None]).T @ rows[finite])
+    total: Array = (errors[finite] / np.maximum(norms[finite], privacy.clip_norm)[:, None]).T @ rows[finite]
+    return total
 
 
 def _norms(rows: Any) -> Array:

@@ -29,6 +29,7 @@ from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
 from metisfl_learner.adapters.torch.example_gradients import ExampleGradients
 from metisfl_learner.adapters.torch.generators import seeded
+from metisfl_learner.adapters.torch.identities import parameters_in_state
 from metisfl_learner.adapters.torch.kept_state import KeptState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of
@@ -51,7 +52,7 @@ from metisfl_learner.learner import Capability, Evaluation, LearnerContext, Trai
 from metisfl_learner.members import documented
 from metisfl_learner.pooling import PooledMetrics, pooled_names
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
-from metisfl_learner.training_checks import check_steps
+from metisfl_learner.training_checks import check_steps, warn_of_unused_optimizer
 
 _TRIAL_RATE = 0.01
 """A learning rate for the optimiser of the check before the first task, which takes no step."""
@@ -106,7 +107,7 @@ class TorchLearner(ModuleLearner):
     """
 
     framework = "torch"
-    supports = (*ModuleLearner.supports, Capability.PRIVATE_TRAINING)
+    supports = (*ModuleLearner.supports, Capability.PRIVATE_TRAINING, Capability.SHARED_NOISE)
 
     def __init__(
         self,
@@ -189,6 +190,8 @@ class TorchLearner(ModuleLearner):
             self.model.zero_grad(set_to_none=True)  # frees memory for the caller's copy
 
     def _train_module(self, weights: Weights, task: TrainingTask, trained: Callable[[], Weights]) -> TrainingResult:
+        if task.privacy is not None and task.privacy.is_shared:
+            return self._submit_gradients(weights, task, task.privacy)
         with self._during_training(weights, task) as batches:
             scaler = self._loss_scale.scaler(self._device) if self._loss_scale else None
             self._set_mode(training=True)
@@ -321,6 +324,8 @@ class TorchLearner(ModuleLearner):
             self._lr_schedule.scheduler_after(1, optimizer)
         if self.context.private_training:
             _ = self._private_gradients  # raises now what it refuses
+        if self.context.shared_noise:
+            self._shared_parameters()
         # Private training never gives the collate function several examples.
         batch = self._single_examples().alone(0) if self.context.private_training else self._train.first()
         for loss in self._losses(batch):
@@ -366,6 +371,29 @@ class TorchLearner(ModuleLearner):
         with self._private_gradients.training():
             for indices in samples:
                 steps.take_with(self._private_gradients.noisy_mean(indices.tolist(), privacy))
+
+    def _submit_gradients(self, weights: Weights, task: TrainingTask, privacy: PrivateTraining) -> TrainingResult:
+        with self._during_training(weights, task):
+            self._set_mode(training=True)
+            parameters = self._shared_parameters()
+            optimizer = self._optimizer(list(parameters.values()), _TRIAL_RATE)
+            if not _is_plain_sgd(optimizer) or self._lr_schedule or self._max_grad_norm:
+                warn_of_unused_optimizer(self.context)
+            (indices,) = task.batches(self.train_examples)
+            with self._private_gradients.training():
+                sums = self._private_gradients.clipped_sums(indices.tolist(), privacy)
+        privacy.submit(
+            {name: total.view(p.shape).cpu().numpy() for (name, p), total in zip(parameters.items(), sums, strict=True)}
+        )
+        return TrainingResult(weights, self.train_examples)
+
+    def _shared_parameters(self) -> dict[str, nn.Parameter]:
+        """The trainable parameters by their first names in the federation. Raises ValueError if one is not sent."""
+        parameters, in_state = self._trainable_parameters(), parameters_in_state(self.model)
+        names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}
+        if any(id(parameter) not in names for parameter in parameters):
+            raise ValueError("with shared noise, all trained parameters must be sent: remove the personal layers")
+        return {self._tensor_names.of(names[id(parameter)]): parameter for parameter in parameters}
 
     @cached_property
     def _private_gradients(self) -> PrivateGradients:
@@ -447,6 +475,13 @@ class TorchLearner(ModuleLearner):
 def _sgd(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
     """The same steps as GradientDescent's, in an optimiser that schedulers and scalers can work with."""
     return torch.optim.SGD(parameters, lr=learning_rate)
+
+
+def _is_plain_sgd(optimizer: Any) -> bool:
+    if type(optimizer) is not torch.optim.SGD:
+        return isinstance(optimizer, GradientDescent)
+    options = ("lr", "momentum", "weight_decay", "maximize")
+    return all([group[name] for name in options] == [_TRIAL_RATE, 0, 0, False] for group in optimizer.param_groups)
 
 
 @contextmanager

@@ -69,9 +69,8 @@ class PrivateGradients:
         with _constant_buffers(self._gradients.model), self._gradients.hooks() if self.is_batched else nullcontext():
             yield
 
-    def noisy_mean(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
-        """The gradient of each parameter for one step on these examples."""
-        parameters, unit = self._gradients.parameters, privacy.clip_norm
+    def clipped_sums(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
+        """For each parameter: flat, in at least float32, and in multiples of the clipping norm."""
         sums = [each[0] for each in self._zeros(1)]
         parts: Iterator[Gradients]
         if privacy.persons is None:
@@ -79,7 +78,12 @@ class PrivateGradients:
         else:
             parts = self._of_persons(indices, privacy.sizes(len(indices)).tolist())
         for gradients in parts:
-            add_clipped(sums, gradients, unit)
+            add_clipped(sums, gradients, privacy.clip_norm)
+        return sums
+
+    def noisy_mean(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
+        """The gradient of each parameter for one step on these examples."""
+        parameters, unit, sums = self._gradients.parameters, privacy.clip_norm, self.clipped_sums(indices, privacy)
         noise = _noise(privacy, sum(self._sizes), sums[0].device).split(self._sizes)
         for total, part in zip(sums, noise, strict=True):
             # Once the noise has been added, rounding and underflow reveal nothing.

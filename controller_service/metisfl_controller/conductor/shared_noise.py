@@ -1,0 +1,59 @@
+"""Plans the steps of a federation with shared noise (`metisfl.differential_privacy.shared_noise`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from metisfl.differential_privacy.accountant import epsilon_of
+from metisfl.differential_privacy.budget import BudgetSpentError
+from metisfl.differential_privacy.shared_noise import SharedStep, SharedSum
+from metisfl.differential_privacy.shares import statistics_cost
+from metisfl.federation.shared_steps import shared_step
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.spec import FederationSpec
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.privacy import Spent
+
+
+class SharedSteps:
+    """Gives all tasks of a sum the same step, and adds up what the steps cost if the masks fail."""
+
+    def __init__(self, spec: FederationSpec, committed: CommittedState, background: Background) -> None:
+        assert spec.differential_privacy is not None
+        self._delta = float(spec.differential_privacy.delta)
+        self._committed = committed
+        self._background = background
+        self._steps: dict[tuple[int, int], SharedStep] = {}
+        """Of the current round, by the base version and the attempt of their tasks."""
+        self._cost = committed.store.spent_without_masks
+        if spec.table is not None and spec.table.is_private and not self._cost.any():
+            with suppress(BudgetSpentError):
+                self._cost = statistics_cost(float(spec.differential_privacy.epsilon), self._delta)
+
+    @property
+    def epsilon_without_masks(self) -> float:
+        """An upper bound: it counts every sum that was begun, and a learner sends at most one share for each."""
+        return epsilon_of(self._cost, self._delta)
+
+    def of(self, task: TaskId, spec: FederationSpec, spent: Spent, examples: Callable[[], int]) -> SharedStep:
+        """`spec`: the current one. `examples`: counts those of the round's participants."""
+        key = task.base_version, task.attempt
+        if key not in self._steps:
+            step = shared_step(spec, examples(), task.base_version + 1, spent.divergences, spent.order)
+            self._steps = {each: known for each, known in self._steps.items() if each[0] == key[0]} | {key: step}
+            self._cost = cost = self._cost + step.cost_without_masks
+            store = self._committed.store
+            self._background.start(self._committed.in_store(lambda: store.privacy.write_without_masks(cost)))
+        return self._steps[key]
+
+
+def shared_sum(reports: Collection[TrainingReport]) -> SharedSum:
+    """For the sum of these contributors. Raises SecureAggregationError if they have taken different steps."""
+    step_size, *others = {report.step_size for report in reports}
+    if others:
+        raise SecureAggregationError("its contributors report different steps with shared noise")
+    return SharedSum(step_size, sum(report.examples for report in reports))

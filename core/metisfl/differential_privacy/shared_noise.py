@@ -1,0 +1,125 @@
+"""One step of DP-SGD on the rows of all learners, whose noise they share under masks. Pure.
+
+With the clipping norm C, the noise multiplier z and t shares, let s = z C / (4 √t). Each learner masks the integers
+
+    round(G / s + N(0, 4²))          G: the sum of its clipped gradients
+
+Every sum that can be opened has t contributors that do not collude. Let y₁ … yₜ be their values before rounding, Y the
+sum of these, and eᵢ their rounding errors. Y is the sampled Gaussian mechanism with the multiplier z, and the sum of
+the integers is round(Y + e₂ + … + eₜ). Given y₁ + … + yₖ and all later values, yₖ is Gaussian with a variance of at
+least 4² / 2. By Poisson summation, eₖ is then uniform within a factor of 1 ± 2 exp(−16 π²), which is 1 ± 10⁻⁶⁸,
+whatever the data are. So the sum is a function of Y and of independent random numbers, up to an error that is far below
+the accountant's margin. Further contributors and the modulus of the masks only process it further.
+
+The argument has three conditions:
+
+- Only this rounding follows the noise. Weights, clipping or a coarser rounding of single shares would break it.
+- A share is part of one sum. The difference of two sums could show a learner's gradients with only its own share.
+- All contributors have the same z and t. So the controller chooses them, and each learner checks them.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.differential_privacy.accountant import Divergences, divergences
+from metisfl.differential_privacy.budget import MAX_NOISE, Budget, BudgetSpentError
+from metisfl.differential_privacy.randomness import PrivateRng
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.secure_aggregation.quantisation import SUM_BITS
+
+DEVIATION = 4
+"""Of a share's noise, in integers. Rounding then adds 0.26 % to the deviation of a sum."""
+
+_TAIL = 40
+"""No sample and no noise exceeds its expectation by this many deviations."""
+
+
+@dataclass(frozen=True)
+class SharedStep:
+    """What all contributors to a sum have in common. Raises ValueError for values that no controller sends."""
+
+    sampling_rate: float
+    noise_multiplier: float
+    shares: int
+    """So many shares add up to the whole noise."""
+
+    learning_rate: float
+
+    def __post_init__(self) -> None:
+        # The noise multipliers of all specs are in this range. Far outside of it, their squares would overflow.
+        is_valid = 0 < self.sampling_rate <= 1 and 1e-25 < self.noise_multiplier < 1e19
+        if not (is_valid and self.shares >= 1 and 0 <= self.learning_rate < math.inf):
+            raise ValueError(f"{self} is not a valid step with shared noise")
+
+    @classmethod
+    def of(cls, message: pb.SharedStep) -> SharedStep:
+        return cls(message.sampling_rate, message.noise_multiplier, message.shares, message.learning_rate)
+
+    def message(self) -> pb.SharedStep:
+        return pb.SharedStep(**asdict(self))
+
+    @property
+    def levels(self) -> float:
+        """The integer that a value of the size of the clipping norm becomes."""
+        return DEVIATION * math.sqrt(self.shares) / self.noise_multiplier
+
+    def step_size(self, clip_norm: float) -> float:
+        """A parameter moves by minus this number, times its sum, divided by the contributors' examples."""
+        return self.learning_rate * clip_norm / (self.levels * self.sampling_rate)
+
+    def deviation(self, needed: float) -> float:
+        """Of the noise of a learner that needs the noise multiplier `needed`, in integers. It cannot rely on others to
+        add more than their shares, so it adds all the variance that is missing."""
+        missing = max(0.0, (needed / self.noise_multiplier) ** 2 - 1)
+        return DEVIATION * math.sqrt(1 + self.shares * missing)
+
+    def share(self, clipped: NDArray[np.floating], needed: float) -> NDArray[np.int32]:
+        """What a learner masks, modulo 2³². `clipped`: the sum of its gradients, in multiples of the clipping norm."""
+        values = PrivateRng().normal(scale=self.deviation(needed), size=clipped.size)
+        values += np.multiply(clipped.ravel(), self.levels, dtype=np.float64)
+        np.fmod(np.rint(values, out=values), 2.0**32, out=values)
+        return values.astype(np.int64).astype(np.int32).reshape(clipped.shape)
+
+    def fits(self, examples: int, learners: int) -> bool:
+        """Whether no sum of so many learners, each with so many examples, overflows. It does not depend on the data."""
+        expected = self.sampling_rate * examples
+        sampled = min(examples, expected + _TAIL * (math.sqrt(expected) + 1))
+        return learners * (sampled * self.levels + _TAIL * DEVIATION) < 1 << SUM_BITS
+
+    @property
+    def cost_without_masks(self) -> Divergences:
+        """For whoever reads a single share."""
+        return divergences(self.sampling_rate, self.noise_multiplier / math.sqrt(self.shares), 1)
+
+
+def planned_noise(budget: Budget, rate: float, rounds_left: int, rounds: int) -> float:
+    """The noise multiplier of the next step. If the budget allows none, it is that of a new budget, because a learner
+    may have spent less than the others. Each learner decides for itself whether it can pay."""
+    for each in (budget, Budget(budget.epsilon, budget.delta)):
+        with suppress(BudgetSpentError):
+            return each.noise_for(rate, 1, rounds_left, rounds)
+    return MAX_NOISE
+
+
+@dataclass(frozen=True)
+class SharedSum:
+    """Takes the place of `Quantisation` for a sum of shares. `examples`: those of all contributors."""
+
+    step_size: float
+    examples: int
+
+    def restore(self, total: NDArray[np.uint32], weights: float, contributors: int) -> NDArray[np.float64]:
+        """The change of the parameters. Raises SecureAggregationError for a sum that shares cannot have."""
+        signed = total.view(np.int32)
+        if signed.size and max(int(signed.max()), -int(signed.min())) >= 1 << SUM_BITS:
+            raise SecureAggregationError(
+                "the sum of the gradients is out of range: a mask was left over, or a learner did not clip them"
+            )
+        return signed * (-self.step_size / self.examples)

@@ -1,0 +1,21 @@
+"""The steps of a federation with shared noise, for its controller and for `metisfl check`. Pure."""
+
+from __future__ import annotations
+
+from metisfl.differential_privacy.accountant import Divergences
+from metisfl.differential_privacy.budget import Budget
+from metisfl.differential_privacy.shared_noise import SharedStep, planned_noise
+from metisfl.spec import FederationSpec
+
+
+def shared_step(
+    spec: FederationSpec, examples: int, number: int, spent: Divergences, order: float | None = None
+) -> SharedStep:
+    """The step of round `number`. `examples`: those of all participants. `spent`, `order`: as in `Budget`."""
+    privacy, masks = spec.differential_privacy, spec.secure_aggregation
+    assert privacy is not None
+    assert masks is not None
+    rate, rounds = min(1.0, spec.training.batch_size / max(1, examples)), max(spec.termination.max_rounds, number)
+    budget = Budget(float(privacy.epsilon), float(privacy.delta), spent, order)
+    noise = float(privacy.noise_multiplier or 0) or planned_noise(budget, rate, rounds - number + 1, rounds)
+    return SharedStep(rate, noise, masks.min_contributors - privacy.colluders, float(spec.training.learning_rate))

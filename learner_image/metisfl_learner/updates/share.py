@@ -1,0 +1,77 @@
+"""A learner's part of a step with shared noise (`metisfl.differential_privacy.shared_noise`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.differential_privacy.shared_noise import SharedStep
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.wire.layout import Buffer, Layout, Segment, is_float, numpy_dtype
+from metisfl_learner.private_training import PrivateTraining
+from metisfl_learner.user_code.checks import DivergedError, LearnerError
+
+
+@dataclass(eq=False)
+class Share:
+    """The gradients with this learner's share of the noise. Copies of a result have the same instance."""
+
+    step: SharedStep
+    integers: Mapping[str, NDArray[np.int32]]
+    """For each trained tensor."""
+
+    is_masked: bool = False
+
+    @classmethod
+    def of(cls, privacy: PrivateTraining, layout: Layout, ties: Mapping[str, str]) -> Share:
+        """Adds the noise to the submitted sums. Raises LearnerError."""
+        assert privacy.shared is not None
+        sums = dict(privacy.submitted or {})
+        trained = [each for each in layout.tensors if each.trainable and is_float(numpy_dtype(each.dtype))]
+        shapes = {each.name: tuple(each.shape) for each in trained if each.name not in ties}
+        if differing := sums.keys() ^ shapes.keys():
+            raise LearnerError(
+                f"task.privacy.submit() needs a sum for exactly the trainable tensors that are sent, without the "
+                f"second names of tied tensors; check '{min(differing)}'"
+            )
+        integers = {}
+        for name, shape in shapes.items():
+            if (values := np.asarray(sums[name])).shape != shape:
+                raise LearnerError(f"task.privacy.submit() got the shape {values.shape} for '{name}', not {shape}")
+            if not np.isfinite(values).all():
+                raise DivergedError(f"task.privacy.submit() got nan or infinity for '{name}'; leave such gradients out")
+            integers[name] = privacy.shared.share(values, privacy.noise_multiplier)
+        # With new noise under its second name, a tied tensor would be released twice.
+        return cls(privacy.shared, {each.name: integers[ties.get(each.name, each.name)] for each in trained})
+
+    def apply(self, layout: Layout, model: Buffer, factor: float) -> None:
+        """Add `factor` times the integers to a model."""
+        views = layout.views(model)
+        with np.errstate(over="ignore"):
+            for name, integers in self.integers.items():
+                views[name][...] = views[name].astype(np.float64) + factor * integers
+
+    def claim(self, examples: int, learners: int, most_shares: int) -> None:
+        """Call this before the share is masked. `examples`: the learner's own. `learners`: those of the roster.
+        `most_shares`: the fewest contributors that do not collude. Raises SecureAggregationError."""
+        if self.is_masked:
+            raise SecureAggregationError("an update with a share of the noise must not be part of a second sum")
+        if self.step.shares > most_shares:
+            raise SecureAggregationError(
+                f"the controller has divided the noise into {self.step.shares} shares, and a sum may have only "
+                f"{most_shares} contributors that do not collude"
+            )
+        if not self.step.fits(examples, learners):
+            raise SecureAggregationError(
+                f"with the noise multiplier {self.step.noise_multiplier:.3g}, a sum of the gradients may not fit into "
+                "32 bits; raise the noise, or lower training.batchSize"
+            )
+        self.is_masked = True
+
+    def write(self, layout: Layout, segment: Segment, into: NDArray[np.uint32]) -> None:
+        """The integers of a segment of trained tensors."""
+        names = (each.name for each in layout.tensors if each.trainable and numpy_dtype(each.dtype) == segment.dtype)
+        np.concatenate([self.integers[name].ravel() for name in names], out=into.view(np.int32))
