@@ -89,6 +89,7 @@ nav:
       - Differential privacy: privacy/differential-privacy.md
       - Private statistics and metrics: privacy/private-studies.md
       - The privacy budget: privacy/budget.md
+      - Shared noise: privacy/shared-noise.md
       - Protecting persons: privacy/persons.md
       - Hiding whole learners: privacy/hidden-learners.md
       - Site policy: privacy/site-policy.md

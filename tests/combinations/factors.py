@@ -80,6 +80,13 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
             "privacy.differentialPrivacy": {"unit": "Person", "epsilon": "100000", "noiseMultiplier": "4"},
             "training.batchSize": 1000,
         },
+        # The noise is so small that the oracle can check the versions. It has masks, whatever that factor is.
+        "shared": {
+            "privacy.secureAggregation.type": "Masks",
+            "privacy.differentialPrivacy": {"epsilon": "100000000", "noiseMultiplier": "0.001", "sharedNoise": {}},
+            "training.batchSize": 1000,
+            "training.steps": 1,
+        },
         # Every version has private metrics, with little noise. The plan makes the statistics of a table private, too.
         "study": {
             "privacy.differentialPrivacy": {
@@ -198,6 +205,18 @@ _CONFLICTS = (
         | _one_of("rule", "Scaffold")
         | _other_than("optimizer", "no")
         | _other_than("selection", "All")
+        | _one_of("topology", "Swarm")
+        | _other_than("aggregator", "no"),
+    ),
+    (
+        _one_of("noise", "shared"),
+        _other_than("protocol", "Synchronous")
+        | _one_of("overlap", "yes")
+        | _other_than("rule", "FedAvg")
+        | _one_of("clipping", "yes")
+        | _one_of("codec", "TopK")
+        | _other_than("weighting", "TrainingExamples")
+        | _one_of("masks", "Ckks")
         | _one_of("topology", "Swarm")
         | _other_than("aggregator", "no"),
     ),

@@ -84,7 +84,8 @@ class CombinationLearner(Learner):
         if task.privacy is not None:
             # The noise is left out of the update, in which the oracle must recognise constant values.
             samples = task.batches(self.train_examples)
-            batches = len([task.privacy.noisy_mean(np.zeros((len(rows), model.SIZE))) for rows in samples])
+            draw = task.privacy.clipped_sum if task.privacy.is_shared else task.privacy.noisy_mean
+            batches = len([draw(np.zeros((len(rows), model.SIZE))) for rows in samples])
         correction = model.flat(task.correction) if task.correction else 0.0
         values = model.trained(self._name, task.round, received) - batches * task.learning_rate * correction
         trained = model.tensors(self._plan, values)
@@ -101,6 +102,10 @@ class CombinationLearner(Learner):
             trained=model.flat(trained),
         )
         metrics = model.metrics(self._plan, self._name, received, "train_")
+        if task.privacy is not None and task.privacy.is_shared:
+            weight, bias = np.split((received - model.flat(trained)) * self.train_examples / task.learning_rate, 2)
+            task.privacy.submit({"weight": weight.reshape(8, 8), "bias": bias})
+            trained = weights
         return TrainingResult(trained, self.train_examples, batches, metrics)
 
     def evaluate(self, weights: Weights) -> Evaluation:

@@ -30,7 +30,11 @@ class Plan:
     def has(self, factor: str) -> bool:
         if factor == "personal" and self.has("script"):
             return False  # What a script does not send is its own state, which the product does not keep.
-        return self.row[factor] != "no"
+        return self.row[factor] != "no" or (factor == "masks" and self.shares_noise)
+
+    @property
+    def shares_noise(self) -> bool:
+        return self.row["noise"] == "shared"
 
     @property
     def asynchronous(self) -> bool:
@@ -129,6 +133,8 @@ class Plan:
             fields |= {"table.statistics": "Private", "table.columns": [{"name": "n", "min": "900", "max": "1100"}]}
         if self.is_study and self.has("best"):
             fields["evaluation.best"] = {"metric": "accuracy", "goal": "Maximise"}
+        if self.shares_noise:
+            fields |= FACTORS["masks"][self.row["masks"]]
         spec: dict[str, Any] = {}
         for path, value in fields.items():
             *parents, name = path.split(".")

@@ -156,6 +156,10 @@ def _policy(plan: Plan) -> dict[str, object]:
         spec["secureAggregation"] = {}
     if plan.has("noise"):
         spec["differentialPrivacy"] = {"maxEpsilon": "100000"}
+    if plan.shares_noise:  # A site with a budget needs an identity key for that.
+        spec["differentialPrivacy"] = {"maxEpsilon": "100000000", "sharedNoise": {}}
+        if plan.row["masks"] != "identities":
+            del spec["differentialPrivacy"]
     if plan.is_study:
         spec["differentialPrivacy"] = {"maxEpsilon": "300000", "metrics": "Private"}
     if plan.row["noise"] == "persons":

@@ -220,6 +220,8 @@ class WarningReason(StrEnum):
     """PyTorch: BatchNorm normalises each micro-batch separately, so the steps differ from those of whole batches."""
     LOSS_IN_MICRO_BATCHES = "LossInMicroBatches"
     """PyTorch: the loss that the model returns is not a mean over examples, so `micro_batch_size` changes the steps."""
+    OPTIMIZER_NOT_USED = "OptimizerNotUsed"
+    """With shared noise, a round is one step of plain SGD, without the learner's optimiser and schedule."""
     EXAMPLES_ONE_AT_A_TIME = "ExamplesOneAtATime"
     """PyTorch: Opacus gives no gradients of single examples for this model, so private training is slower."""
     LIGHTNING_HOOKS_IGNORED = "LightningHooksIgnored"

@@ -122,4 +122,4 @@ class SharedSum:
             raise SecureAggregationError(
                 "the sum of the gradients is out of range: a mask was left over, or a learner did not clip them"
             )
-        return signed * (-self.step_size / self.examples)
+        return signed.astype(np.float64) * (-self.step_size / self.examples)

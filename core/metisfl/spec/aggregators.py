@@ -92,6 +92,11 @@ _REQUIREMENTS = (
         "protocol.synchronous.overlap false", "a group begins its round when the parent's version arrives", ~OVERLAP
     ),
     _Requirement("evaluation.localBaseline false", "an aggregator has no data of its own", ~LOCAL_BASELINE),
+    _Requirement(
+        "no privacy.differentialPrivacy.sharedNoise",
+        "all shares of the noise must be in one masked sum",
+        ~has("privacy.differentialPrivacy.sharedNoise"),
+    ),
     _Requirement("topology Central", "an aggregator's controller must read the models", ~SWARM),
     _Requirement("no privacy.secureAggregation of type Ckks", "an aggregator's controller must read the models", ~CKKS),
 )

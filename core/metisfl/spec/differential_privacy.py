@@ -7,7 +7,7 @@ from metisfl.spec.aggregation import Weighting
 from metisfl.spec.aggregation_rules import AggregationRule
 from metisfl.spec.conditions import Condition, Json, above, below, equals, has, twins
 from metisfl.spec.constraint import Constraint, Setting, require
-from metisfl.spec.groups import AGGREGATED, HAS_EVALUATORS
+from metisfl.spec.groups import HAS_EVALUATORS
 from metisfl.spec.overlap import OVERLAP
 from metisfl.spec.privacy import (
     CKKS,
@@ -122,9 +122,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         & ~has("aggregation.clipNorm"),
     ),
     _SHARED.requires(
-        "a federation without aggregators and parent",
+        "a federation without parent",
         "all shares must be in one masked sum",
-        ~AGGREGATED & ~has("parent"),
+        ~has("parent"),
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
         "selection.type Poisson",

@@ -224,7 +224,7 @@ class Budgets:
             warn("NoiseRaised", "the rest of the site's own privacy budget needs more noise than the federation's")
         elif steps.shared is not None and steps.shared.deviation(noise) > _NOTICEABLE * DEVIATION:
             warn("NoiseRaised", "the rest of this learner's privacy budget needs more than its share of the noise")
-        order = None if steps.shared is None else after.order
+        order = 0.0 if steps.shared is None else after.order
         return Charge(noise, pb.PrivacySpent(epsilon=after.spent_epsilon, divergences=after.spent, order=order))
 
     def _compare_with_dataset(self, terms: Terms, steps: Steps, noise: float, own: Budget, warn: Warn) -> None:

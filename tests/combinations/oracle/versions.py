@@ -91,4 +91,7 @@ def _tolerance(plan: Plan) -> float:
     if plan.packs:
         # Four members round by less than 2⁻¹⁰ of the previous sum each. Server optimisers multiply that.
         arithmetic = 4 * 2**-10 * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
+    if plan.shares_noise:
+        # Seven deviations of the noise in a mean. Shares are never rounded to fewer bits.
+        arithmetic = 3e-5 * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
     return 2 * float(ml_dtypes.finfo(plan.row["dtype"]).eps) + arithmetic

@@ -61,6 +61,13 @@ def masked(learners: int = 4, secure: dict[str, Any] | None = None, **spec: Any)
     }
 
 
+def shared_noise(contributors: int, shared: dict[str, Any], **spec: Any) -> dict[str, Any]:
+    noise = {"epsilon": "1", "sharedNoise": shared}
+    privacy = {"secureAggregation": {"minContributors": contributors}, "differentialPrivacy": noise}
+    usual = {"learnerGroups": [group(replicas=contributors, storage={})], "training": {"steps": 1}}
+    return {**MINIMAL, "spec": {**MINIMAL["spec"], **usual, "privacy": privacy, **spec}}
+
+
 def ckks(learners: int = 4, **spec: Any) -> dict[str, Any]:
     return masked(learners, {"type": "Ckks"}, **spec)
 
@@ -129,6 +136,8 @@ VALID = {
     "private metrics with a target": private(
         {"metrics": "Private", "evaluatedVersions": 2}, termination={"targetMetric": {"name": "auc", "atLeast": "1"}}
     ),
+    "shared noise": shared_noise(3, {}),
+    "shared noise with many colluders": shared_noise(55, {"colluders": 11}),
     "differential privacy without rounds": private({"noiseMultiplier": "1"}, protocol={"type": "Asynchronous"}),
     "a table": table({"name": "y"}, {"name": "s", "type": "Category", "values": ["I"]}, target="y", scaling="Range"),
     "minimal": MINIMAL,
@@ -463,6 +472,14 @@ INVALID_BY_RULE = {
     "private statistics without bounds": private(table=table({"name": "x"}, statistics="Private")["spec"]["table"]),
     "private statistics without persons": private(
         {"unit": "Person"}, table=table(statistics="Private")["spec"]["table"]
+    ),
+    "shared noise without masks": private({"sharedNoise": {}}, training={"steps": 1}),
+    "shared noise with one share": shared_noise(3, {"colluders": 2}),
+    "shared noise with more colluders than masks withstand": shared_noise(54, {"colluders": 11}),
+    "shared noise with two steps": shared_noise(3, {}, training={"steps": 2}),
+    "shared noise with equal weights": shared_noise(3, {}, aggregation={"weighting": "Participants"}),
+    "shared noise behind aggregators": shared_noise(
+        3, {}, learnerGroups=[group(aggregator={"learners": 3}, storage={})]
     ),
     "evaluated versions with exact metrics": private({"evaluatedVersions": 2}),
     "private metrics for learners": central(

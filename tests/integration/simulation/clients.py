@@ -63,7 +63,7 @@ class Still(Client):
     """Has 100,000 parameters, more than a socket's buffer holds.
     It adds 100 to the first, and the others show the noise."""
 
-    supports = (Capability.PRIVATE_TRAINING,)
+    supports = (Capability.PRIVATE_TRAINING, Capability.SHARED_NOISE)
 
     def initial_weights(self):
         return {"w": np.zeros(100_000, np.float32)}
@@ -75,6 +75,9 @@ class Still(Client):
         w = weights["w"].copy()
         if (privacy := task.privacy) is None:
             w[0] += 100
+        elif privacy.is_shared:
+            (batch,) = task.batches(self.train_examples)
+            privacy.submit({"w": len(batch) * np.eye(1, len(w))[0]})
         else:
             for _ in task.batches(self.train_examples):
                 w += privacy.noise(w.shape)

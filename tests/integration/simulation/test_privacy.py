@@ -101,3 +101,21 @@ def test_the_initial_model_is_from_before_a_private_learners_first_try(tmp_path:
     )
     project.simulate("out", "--workers", "1")
     assert load_file(tmp_path / "out" / "model.safetensors")["w"].mean() == pytest.approx(0, abs=1)
+
+
+def test_clients_share_the_noise_as_in_a_run(tmp_path: Path) -> None:
+    noise = {"epsilon": "50", "noiseMultiplier": "2", "clipNorm": "0.5", "sharedNoise": {}}
+    project = Project.create(
+        tmp_path,
+        {"groups": [{"name": "a", "clients": 6}]},
+        learner=STILL,
+        privacy={"secureAggregation": {"minContributors": 4}, "differentialPrivacy": noise},
+        training={"steps": 1, "batchSize": 100_000, "learningRate": "1"},
+        termination={"maxRounds": 4},
+    )
+    project.simulate("out")
+    [(examples,)] = project.query("out", "SELECT sum(examples) / 4 FROM participants")
+    w, deviation = load_file(tmp_path / "out" / "model.safetensors")["w"], np.sqrt(4 * 6 / 3) * 2 * 0.5 / examples
+    assert w[0] == pytest.approx(-4 * 0.5, abs=5 * deviation)
+    assert w[1:].std() == pytest.approx(deviation, rel=0.015)
+    assert spent(tmp_path / "out") == pytest.approx(epsilon_of(divergences(1, 2, 4), DELTA))

@@ -1,0 +1,70 @@
+"""Shared noise with real controllers and sessions in this process."""
+
+import numpy as np
+import pytest
+import safetensors.numpy
+
+from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from metisfl.differential_privacy.budget import Budget
+from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
+from metisfl.spec import parse_federation
+from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from tests.integration.in_process import federation
+from tests.integration.sending.test_differential_privacy import run
+
+SIZE, ROUNDS = 100_000, 3
+
+
+class Zero(Learner):
+    """All gradients are zero, so a model is the sum of the noise."""
+
+    supports = (Capability.PRIVATE_TRAINING, Capability.SHARED_NOISE)
+    train_examples, test_examples = 40, 10
+
+    def initial_weights(self):
+        return {"w": np.zeros(SIZE, np.float32)}
+
+    def train(self, weights, task):
+        (batch,) = task.batches(self.train_examples)
+        task.privacy.submit({"w": task.privacy.clipped_sum(np.zeros((len(batch), SIZE)))})
+        return TrainingResult(weights, self.train_examples)
+
+    def evaluate(self, weights):
+        return Evaluation(10, {"deviation": float(weights["w"].std())})
+
+
+class Large(Zero):
+    train_examples = 120
+
+
+def shared(learners, sharing=True, **spec):
+    noise = {"epsilon": "1", "clipNorm": "0.5", **({"sharedNoise": {}} if sharing else {})}
+    privacy = {"secureAggregation": {}, "differentialPrivacy": noise}
+    training = {"steps": 1, "batchSize": 50, "learningRate": "2"}
+    return federation(learners, ROUNDS, privacy=privacy, training=training, **spec)
+
+
+@pytest.mark.parametrize("codec", ["Float32", "Int4"])
+async def test_a_sum_of_the_fewest_contributors_has_the_accounted_noise_and_one_colluders_share(tmp_path, codec):
+    document = shared(3, output={"url": f"file://{tmp_path}/models"}, transport={"codec": codec})
+    status, _, _ = await run(tmp_path, document, [Zero, Zero, Large])
+    noise = Budget(1, 1e-5).noise_for(0.25, 1, ROUNDS, ROUNDS)
+    (file,) = (tmp_path / "models").rglob("*.safetensors")
+    one_step = safetensors.numpy.load_file(file)["w"].std() / np.sqrt(ROUNDS)
+    assert one_step / (2 * noise * 0.5 / 50) == pytest.approx(np.sqrt(3 / 2) * 1.0026, rel=0.012)
+    privacy, exposed = status["privacy"], epsilon_of(divergences(0.25, noise / np.sqrt(2), ROUNDS), 1e-5)
+    assert [privacy["epsilon"], privacy["epsilonWithoutMasks"]] == pytest.approx([1, exposed], rel=1e-4)
+    assert (status["reason"], privacy["colluders"]) == ("MaxRoundsReached", 1)
+    restarted, _, _ = await run(tmp_path, document, [])
+    assert restarted["privacy"] == privacy
+
+
+@pytest.mark.parametrize("before", [False, True])
+def test_a_history_keeps_the_assumption_on_which_its_epsilon_rests(before):
+    stored, now = fixed_values(parse_federation(shared(3, before))), parse_federation(shared(3, not before))
+    if not before:
+        del stored["privacy"]["differentialPrivacy"]["sharedNoise"]  # as in earlier releases
+    with pytest.raises(FixedFieldsError, match="sharedNoise"):
+        check_adopted(stored, now)
+    with pytest.raises(FixedFieldsError, match="sharedNoise"):
+        check_resumed(stored, now, has_model=True)

@@ -1,0 +1,213 @@
+"""With shared noise, a learner sends its share once, and only on terms with which a sum has the whole noise."""
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+import torch
+from sklearn.linear_model import SGDRegressor
+
+from metisfl.differential_privacy.shared_noise import SharedStep
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.sites.policy import PolicySpec
+from metisfl_learner.adapters.numpy import NumpyLearner
+from metisfl_learner.adapters.sklearn import SklearnLearner
+from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.budgets import Budgets
+from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.rules import PolicyError, Rules
+from metisfl_learner.privacy.safeguards import Safeguards
+from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
+from metisfl_learner.updates.share import Share
+from metisfl_learner.user_code.checks import LearnerError
+from metisfl_learner.user_code.loading import EntrypointError
+from tests.shared_noise import PERSONS, ROWS, check_share, shared_terms, trained
+from tests.unit.learner.privacy.test_identity_promises import LOG, NOISE, Controller, Story, with_earlier
+from tests.unit.learner.privacy.test_masking import ARRAYS, Site
+from tests.unit.secure_aggregation.sessions import identities
+
+STEP = SharedStep(1, 2, 2, 0.1)
+SIZE, ONES = ROWS.shape[1], np.ones(len(ROWS))
+
+
+class Linear(NumpyLearner):
+    def __init__(self, context):
+        super().__init__(context, {"w": np.zeros(SIZE, np.float16)}, (ROWS, ONES), (ROWS[:0], ONES[:0]))
+
+    def gradient(self, weights, inputs, targets):
+        return {"w": inputs.mean(axis=0)}
+
+    def measure(self, weights, inputs, targets):
+        return {}
+
+
+def in_torch(context, model=None, **options):
+    model, rows = model or torch.nn.Linear(SIZE, 1, bias=False), torch.tensor(ROWS, dtype=torch.float32)
+    return TorchLearner(context, model, (rows, torch.tensor(ONES)), None, lambda y, _: y.mean(), **options)
+
+
+def in_sklearn(context, **options):
+    estimator = SGDRegressor(**{"penalty": None, "fit_intercept": False} | options)
+    return SklearnLearner(context, estimator, (ROWS, -ONES), (ROWS[:0], ONES[:0]))
+
+
+@pytest.mark.parametrize("persons", [None, PERSONS])
+@pytest.mark.parametrize("create", [Linear, in_torch, in_sklearn])
+def test_a_share_is_the_clipped_sum_with_its_noise(create, persons, tmp_path):
+    check_share(create, ROWS, tmp_path, persons)
+
+
+def test_the_penalty_of_an_estimator_shrinks_its_coefficients_as_without_sharing(tmp_path):
+    prepared, _ = trained(in_sklearn, tmp_path / "first", STEP)
+    start = prepared.untrained | {"coef_": np.ones(SIZE)}
+    step = SharedStep(1e-9, 1e-12, 2, 0.1)  # The sample is empty.
+    _, result = trained(lambda context: in_sklearn(context, penalty="l2", alpha=3), tmp_path, step, start, epsilon=1e30)
+    change = prepared.layout.views(result.content.buffers[0])["coef_"]
+    assert 1 + change == pytest.approx(1 / (1 + 0.1 * 3), abs=1e-3)
+
+
+def test_a_tied_tensor_has_one_noise_and_an_unused_optimizer_is_reported(tmp_path, caplog):
+    model = torch.nn.Sequential(torch.nn.Linear(SIZE, 4), torch.nn.Linear(4, 4), torch.nn.Linear(4, 4))
+    model[2].weight = model[1].weight
+    create = lambda context: in_torch(context, model, optimizer=torch.optim.Adam)  # noqa: E731
+    _, result = trained(create, tmp_path, STEP)
+    assert np.array_equal(result.share.integers["1.weight"], result.share.integers["2.weight"])
+    assert "without the learner's optimizer" in caplog.text
+
+
+class OwnStep(Linear):
+    def train(self, weights, task):
+        return replace(super().train(weights, task), weights={"w": weights["w"] + np.float16(1)})
+
+
+class OwnNoise(Linear):
+    def train(self, weights, task):
+        return [task.privacy.noisy_mean(ROWS[batch]) for batch in task.batches(len(ROWS))]
+
+
+@pytest.mark.parametrize(
+    ("create", "message"),
+    [
+        (OwnStep, "weights unchanged"),
+        (OwnNoise, "adds no noise"),
+        (lambda context: in_torch(context, torch.nn.Linear(SIZE, 1), send=["weight"]), "personal layers"),
+        (lambda context: in_sklearn(context, penalty="l1"), "neither L1"),
+    ],
+)
+def test_what_one_shared_step_cannot_train_is_refused(create, message, tmp_path):
+    with pytest.raises((LearnerError, EntrypointError), match=message):
+        trained(create, tmp_path, STEP)
+
+
+def test_a_learner_adds_the_variance_that_the_controllers_step_lacks(tmp_path):
+    step = SharedStep(1e-15, 0.01, 2, 0.1)
+    _, result = trained(Linear, tmp_path, step, noise_multiplier=3)
+    others = 4**2 * (step.shares - 1)
+    assert np.sqrt(result.share.integers["w"].var() + others) / step.levels == pytest.approx(3, rel=0.08)
+
+
+@pytest.mark.parametrize(("min_contributors", "colluders"), [(0, 1), (3, 2), (54, 11)])
+def test_terms_without_sufficient_masks_are_refused(min_contributors, colluders):
+    with pytest.raises(FatalError, match="without masks that allow it"):
+        shared_terms(min_contributors, colluders=colluders)
+
+
+@pytest.mark.parametrize(("before", "now"), [(0, 1), (2, 1)])
+def test_later_terms_cannot_rely_more_on_others(before, now, tmp_path):
+    Safeguards(state_dir=tmp_path).accept(shared_terms(5, colluders=before), LOG)
+    with pytest.raises(FatalError, match="sharedNoise"):
+        Safeguards(state_dir=tmp_path).accept(shared_terms(5, colluders=now), LOG)
+
+
+@pytest.mark.parametrize(
+    ("allowed", "colluders", "keys", "problem"),
+    [
+        (None, 1, 7, "does not allow"),
+        ({}, 1, 0, "--identity"),
+        ({"minColluders": 2}, 1, 7, "must have 2 or more"),
+        ({"minColluders": 3}, 3, 7, "withstand at most 2"),
+        ({"minColluders": 2}, 2, 7, None),
+        ({}, 0, 0, None),
+    ],
+)
+def test_a_site_with_a_budget_decides_whether_it_shares(allowed, colluders, keys, problem, tmp_path):
+    policy = PolicySpec.model_validate({"differentialPrivacy": {"maxEpsilon": "3", "sharedNoise": allowed}})
+    gate = Gate(Rules(policy), None, Budgets(tmp_path), Safeguards(identities(keys)[0] if keys else None))
+    terms = shared_terms(5, colluders=colluders, epsilon=1)
+    if problem is None:
+        gate.accept(terms, LOG)
+        assert gate.budget.colluders == colluders
+    else:
+        with pytest.raises(PolicyError, match=problem):
+            gate.accept(terms, LOG)
+
+
+def share(step=STEP):
+    return Share(step, {name: np.zeros(each.shape, np.int32) for name, each in ARRAYS.items()})
+
+
+SHARING = Story(masking={"min_contributors": 3}, joined={"differential_privacy": NOISE | {"colluders": 1}})
+
+
+def controller(shares, stories=(SHARING,) * 4, keys=None):
+    found = Controller(stories, keys)
+    for site, story, own, each in zip(found.sites, stories, keys or identities(4), shares, strict=True):
+        safeguards = Safeguards(own)
+        safeguards.accept(story.terms, LOG)
+        site.masker = safeguards.protection(story.terms, 1, LOG, Mock(), None)
+        site.result = replace(site.result, share=each)
+    found.members = [site.masker.begin(site.result.task_id).masking.keys for site in found.sites]
+    return found
+
+
+@pytest.mark.parametrize(
+    "change", [{}, {"noise_multiplier": 1e-3}, {"shares": 1}, {"sampling_rate": 0.5}, {"learning_rate": 1}]
+)
+async def test_a_sum_opens_only_if_all_have_taken_the_same_step(change):
+    found = await controller([share(replace(STEP, **change)), share(), share(), share()]).collect()
+    assert found.answering(range(4)) == (set() if change else {0, 1, 2, 3})
+
+
+async def test_a_site_that_was_told_other_terms_or_has_an_earlier_release_is_in_no_sum():
+    stories = [replace(SHARING, joined={}), *[SHARING] * 3]
+    assert not (await controller([None, share(), share(), share()], stories).collect()).answering(range(4))
+    found = controller([None, share(), share(), share()], stories, with_earlier(4, 0))
+    assert set(found.share()) == {0}
+
+
+@pytest.mark.parametrize(
+    ("own", "roster", "problem"),
+    [
+        (None, {}, "lacks its share"),
+        (replace(share(), is_masked=True), {}, "second sum"),
+        (share(replace(STEP, shares=3)), {}, "only 2 contributors"),
+        (share(replace(STEP, noise_multiplier=1e-9)), {}, "32 bits"),
+        (share(), {"shifts": [0, 1]}, "a second time"),
+    ],
+)
+async def test_a_share_is_not_masked_if_its_sum_could_have_too_little_noise(own, roster, problem):
+    with pytest.raises(SecureAggregationError, match=problem):
+        await controller([own, share(), share(), share()], [replace(SHARING, roster=roster)] * 4).collect()
+
+
+@pytest.mark.parametrize(
+    ("state", "step", "is_used"),
+    [
+        ("running", STEP, True),
+        ("held", STEP, True),
+        ("masked", STEP, False),
+        ("running", replace(STEP, noise_multiplier=3), False),
+        ("held", replace(STEP, noise_multiplier=3), False),
+    ],
+)
+def test_a_new_sum_uses_an_earlier_training_only_if_it_has_the_same_step_and_was_never_masked(state, step, is_used):
+    tracker, first = TaskTracker(), pb.Task(task_id="t-0", kind=pb.TASK_KIND_TRAIN, privacy={"shared": STEP.message()})
+    tracker.receive(first)
+    if state != "running":
+        tracker.trained(replace(Site.of(0).result, share=replace(share(), is_masked=state == "masked")))
+    second = pb.Task(task_id="new", kind=pb.TASK_KIND_TRAIN, continues="t-0", privacy={"shared": step.message()})
+    kinds = set(map(type, tracker.receive(second)))
+    assert (Continue in kinds, Start in kinds) == (is_used, not is_used)
