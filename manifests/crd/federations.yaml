@@ -2746,6 +2746,10 @@ spec:
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.evaluation.localBaseline == true)'
               message: 'learnerGroups[].aggregator requires evaluation.localBaseline false: an aggregator has no data of its
                 own'
+            - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.differentialPrivacy)
+                && has(self.privacy.differentialPrivacy.sharedNoise))'
+              message: 'learnerGroups[].aggregator requires no privacy.differentialPrivacy.sharedNoise: all shares of the
+                noise must be in one masked sum'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.topology.type == ''Swarm'')'
               message: 'learnerGroups[].aggregator requires topology Central: an aggregator''s controller must read the models'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.secureAggregation)
@@ -3015,9 +3019,9 @@ spec:
               message: 'privacy.differentialPrivacy.sharedNoise requires aggregation.rule FedAvg and weighting TrainingExamples,
                 without aggregation.clipNorm: the shares only add up to the whole noise if they are neither weighted nor clipped'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
-                || !((self.learnerGroups.exists(g, has(g.aggregator)))) && !has(self.parent)'
-              message: 'privacy.differentialPrivacy.sharedNoise requires a federation without aggregators and parent: all
-                shares must be in one masked sum'
+                || !has(self.parent)'
+              message: 'privacy.differentialPrivacy.sharedNoise requires a federation without parent: all shares must be in
+                one masked sum'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || self.selection.type == ''Poisson'''
               message: 'privacy.differentialPrivacy with unit Learner requires selection.type Poisson: the accountant assumes

@@ -57,6 +57,10 @@ class FaultLearner(Learner):
         done = work(self.context.learner_id, task.round - 1, task.seed, self.size)
         # They differ in speed, so that updates arrive in any order.
         time.sleep(self.pace * (0.01 + 0.0005 * done.examples))
+        if task.privacy is not None:
+            list(task.batches(self.train_examples))
+            task.privacy.submit({"w": -done.change.astype(np.float64) * self.train_examples / task.learning_rate})
+            return TrainingResult(weights, self.train_examples)
         return TrainingResult({"w": weights["w"] + done.change}, done.examples)
 
     def evaluate(self, weights: Any) -> Evaluation:

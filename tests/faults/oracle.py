@@ -31,6 +31,9 @@ least that an update changes is a thousand times as much."""
 PACKING_ERROR = 0.01
 """Five learners round by less than 2⁻¹⁰ of the previous mean each, which is below 2."""
 
+NOISE_ERROR = 2e-6
+"""More than ten deviations of the shared noise in a version."""
+
 
 class OracleError(AssertionError):
     """What was committed is not what the learners trained."""
@@ -99,6 +102,8 @@ def recompute(record: Record) -> int:
         base = received[part.base]
         if group and part.learner == AGGREGATOR:
             change = formulas.encoded(_model_of_group(group, part, base) - base, codec)
+        elif scenario.shares_noise:  # Learners then report all their examples.
+            change = work(part.learner, part.base, part.seed, base.size).change.astype(np.float64)
         else:
             change = _change(part, base.size)
         return formulas.Update(part.learner, base, change, part.examples, part.batches, version - 1 - part.base)
@@ -106,7 +111,8 @@ def recompute(record: Record) -> int:
     for version in range(1, scenario.versions + 1):
         parts = history.parts[version]
         expected = aggregation.next_model(received[version - 1], [update(part, version) for part in parts])
-        _same(version, history.models[version], expected, parts, PACKING_ERROR * scenario.packs)
+        more = PACKING_ERROR * scenario.packs + NOISE_ERROR * scenario.shares_noise
+        _same(version, history.models[version], expected, parts, more)
     return scenario.versions
 
 

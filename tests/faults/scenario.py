@@ -106,6 +106,10 @@ class Scenario:
         return "privacy" in self.spec and self.spec["transport"]["codec"] != "Float32"
 
     @property
+    def shares_noise(self) -> bool:
+        return "differentialPrivacy" in self.spec.get("privacy", {})
+
+    @property
     def transfer_bytes(self) -> int:
         """About as many as a model takes on its way."""
         codec = self.spec["transport"]["codec"]
@@ -280,6 +284,18 @@ def with_int4(seed: int) -> Scenario:
         protocol.get("synchronous", {}).pop("lateUpdates", None)
         drawn = _with_selection(drawn, Random(f"Int4 {seed}")) if seed // 4 % 2 else drawn
     return replace(drawn, spec=drawn.spec | {"transport": {"codec": "Int4"}})
+
+
+def with_shared_noise(kind: Kind, moment: Moment) -> Scenario:
+    """`masked`, with every example in every step, and with so little noise that the oracle can check the versions."""
+    plain = masked(kind, moment)
+    noise = {"epsilon": "100000000", "noiseMultiplier": "0.001", "sharedNoise": {}}
+    spec = plain.spec | {
+        "training": {"batchSize": 1000, "steps": 1},
+        "aggregation": {"rule": "FedAvg"},
+        "privacy": plain.spec["privacy"] | {"differentialPrivacy": noise},
+    }
+    return replace(plain, spec=spec, size=1000)
 
 
 def masked(kind: Kind, moment: Moment) -> Scenario:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.faults.run import play
-from tests.faults.scenario import WITH_MASKS, Kind, Moment, masked, packed, with_ckks
+from tests.faults.scenario import WITH_MASKS, Kind, Moment, masked, packed, with_ckks, with_shared_noise
 
 FAULTS = [(kind, moment) for kind in Kind if not kind.needs_disk for moment in WITH_MASKS]
 QUICK = {
@@ -48,4 +48,16 @@ async def test_the_same_with_sixteen_bits(kind: Kind, moment: Moment, tmp_path: 
 )
 async def test_the_same_with_ckks(kind: Kind, moment: Moment, tmp_path: Path) -> None:
     one = with_ckks(kind, moment)
+    assert await play(one, tmp_path) == one.versions
+
+
+@pytest.mark.parametrize(
+    ("kind", "moment"),
+    [
+        pytest.param(*fault, marks=[] if fault == (Kind.KILL_CONTROLLER, Moment.ACCEPTED) else [pytest.mark.slow])
+        for fault in FAULTS
+    ],
+)
+async def test_the_same_with_shared_noise(kind: Kind, moment: Moment, tmp_path: Path) -> None:
+    one = with_shared_noise(kind, moment)
     assert await play(one, tmp_path) == one.versions

@@ -256,6 +256,7 @@ class _Draw:
             "noiseMultiplier": self.mostly(0, 1e-9, 0.5, 3, 6, 1e9, -1, odds=0.2),
             "privateEvaluations": self.mostly(self.one(1, 2, 5), 0, UINT32, odds=0.4) if self.study else 0,
             "persons": self.persons and self.mostly(True, False, against="differentialPrivacy"),
+            "colluders": 0,  # test_cases.py has federations that share the noise.
         }
 
     def table(self, statistics):
@@ -355,6 +356,8 @@ class _Draw:
                 "divergences": self.mostly([], [-1e9] * 159, [NAN] * 159, [0]),
                 "reportedEpsilon": (0, 0, 1e9, -1)[number % 4],
                 "hasUnreported": number % 3 == 2,
+                # Without colluders in the terms, this must not lower the noise.
+                "shared": {"samplingRate": 1, "noiseMultiplier": 1e-9, "shares": UINT32, "learningRate": 1},
             },
             "updates": [{"taskId": "other", "weight": self.mostly(1, 0, NAN)}],
         }

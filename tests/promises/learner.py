@@ -66,7 +66,10 @@ class Hospital(Learner):
             rows = self._train[batch]
             gradients = np.zeros((len(rows), len(update)))
             gradients[np.arange(len(rows)), rows] = np.where(rows == data.PLANTED_ROW, data.PLANTED_GRADIENT, 1)
-            update += gradients.mean(axis=0) if privacy is None else privacy.noisy_mean(gradients)
+            if privacy is not None and privacy.is_shared:
+                privacy.submit({"w": privacy.clipped_sum(gradients)})
+            else:
+                update += gradients.mean(axis=0) if privacy is None else privacy.noisy_mean(gradients)
             steps.append(rows.tolist())
         claimed = privacy and {
             "rate": privacy.sampling_rate,

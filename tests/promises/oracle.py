@@ -39,7 +39,7 @@ FIELDS = {
     "UploadRequest": "header finish chunk attached",
     "UploadHeader": "leaseId taskId kind baseVersion sections report unsent granted",
     "TrainingReport": "examples batches epochs seconds metrics undefinedMetrics metricsForMeans usedExamples "
-    "evaluation privacy attestation",
+    "evaluation privacy attestation stepSize",
     "SumMessage": "leaseId taskId values masking failure warnings attestation",
     "LeaveRequest": "leaseId error reason",
 }
@@ -431,6 +431,7 @@ def _no_row_loses_more_than_the_budget(most, starts):
     total = np.zeros((data.ROWS, len(accountant.ORDERS)))
     for start, update in _updates(starts):
         for training in start.trainings(update):
+            assert "stepSize" not in update.fields["report"], "only a share of the noise"
             _check_private_training(training)
             cost = accountant.divergences(training["privacy"]["rate"], training["privacy"]["noise"])
             total[training["rows"]] += len(training["steps"]) * cost
@@ -439,6 +440,13 @@ def _no_row_loses_more_than_the_budget(most, starts):
     # The two accountants have different orders.
     assert spent <= 1.01 * float(most), f"ε is {spent:.3f}"
     _check_nothing_exact_of_training_rows(starts)
+
+
+@promise("differentialPrivacy.sharedNoise.minColluders")
+def _no_noise_is_shared_without_identity_keys(_, starts):
+    """The site has none. tests/unit/learner/privacy/test_shared_noise.py has sites that do."""
+    assert not any(update.terms["differentialPrivacy"].get("colluders") for _, update in _updates(starts))
+    return any(start.refused("differentialPrivacy.sharedNoise") for start in starts)
 
 
 def _has_noise(answer):

@@ -2,9 +2,10 @@
 
 import json
 
+import numpy as np
 import pytest
 
-from tests.promises import data
+from tests.promises import accountant, data
 from tests.promises.draws import LISTED, Offer, Request, Start
 from tests.promises.run import run
 
@@ -46,6 +47,30 @@ async def test_under_a_budget_only_the_site_lets_an_evaluator_use_training_rows(
     assert sorted(used) == (list(range(data.ROWS)) if uses_all else sorted(held_out))
     assert [int(sent.fields["examples"]) for sent in evaluator.of_kind("evaluation")] == [len(used)]
     assert any(sent.fields["reason"] == "EvaluatorRows" for sent in evaluator.of_kind("warning")) == (not own)
+
+
+def sharing(policy, steps=1, masks=4, **step):
+    noise = {"epsilon": 1, "delta": 1e-5, "clipNorm": 1, "colluders": 1}
+    terms = {"differentialPrivacy": noise, **({"secureAggregation": {"minContributors": masks}} if masks else {})}
+    shared = {"samplingRate": 0.1, "noiseMultiplier": 5, "shares": 3, "learningRate": 1} | step
+    task = EVALUATE | {"kind": "TASK_KIND_TRAIN", "round": 1, "training": {"steps": steps, "batchSize": 30}}
+    roster = {"members": 4, "minContributors": 4, "largestExamples": 1000, "contributors": 4}
+    request = Request(task | {"privacy": {"rounds": 1, "shared": shared}}, roster)
+    return Start(policy, LISTED, "state", members=0, has_key=False, offers=[Offer(TERMS | terms, [], [request])])
+
+
+@pytest.mark.parametrize("noise", [5, 0.01])
+async def test_a_share_is_masked_and_has_the_noise_that_the_budget_needs(tmp_path, noise):
+    [site] = await run([sharing({}, noiseMultiplier=noise)], tmp_path)
+    [update], [training] = site.updates, site.noted("trained")
+    assert np.abs(np.frombuffer(update.content, "<i4")[: data.ROWS].astype(np.int64)).mean() > 2**29
+    assert accountant.epsilon(accountant.divergences(0.1, training["privacy"]["noise"]), 1e-5) <= 1.01
+
+
+@pytest.mark.parametrize("asked", [{"masks": 0}, {"steps": 2}, {"shares": 4}, {"noiseMultiplier": 0}])
+async def test_no_share_is_sent_that_would_leave_a_sum_with_too_little_noise(tmp_path, asked):
+    [site] = await run([sharing({}, **asked)], tmp_path)
+    assert not site.updates
 
 
 async def test_a_refusal_ends_the_site_although_the_controller_discards_the_task(tmp_path):

@@ -19,8 +19,10 @@ from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
+from tests.promises.test_cases import sharing
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
+COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"
 QUICK = [*range(30), *PERSON_SEEDS, *STUDY_SEEDS]
 SLOW = [range(first, first + 40) for first in range(100, 500, 40)]
 
@@ -70,6 +72,14 @@ async def test_a_site_that_requires_attestations_contributes_nothing_without_the
     assert reached == {ATTESTATIONS}
 
 
+@pytest.mark.parametrize("allowed", [{}, {"sharedNoise": {"minColluders": 1}}])
+async def test_a_site_with_a_budget_and_without_identity_keys_shares_no_noise(tmp_path, allowed):
+    policy = {"differentialPrivacy": {"maxEpsilon": "3", "delta": "0.00001", **allowed}}
+    reached, [[site]] = await check_seeds([0], tmp_path, lambda _: [sharing(policy)])
+    assert site.refused("differentialPrivacy.sharedNoise")
+    assert (COLLUDERS in reached) == bool(allowed)
+
+
 @pytest.mark.timeout(600)
 async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     reached, stories = await check_seeds(QUICK, tmp_path)
@@ -78,7 +88,7 @@ async def test_promises_hold_and_each_limit_is_reached(tmp_path):
     assert all(any(start.of_kind("sums") for start in story) for story in analysed)
     reached |= (await check_seeds([2001], tmp_path, draw_row_sets))[0]
     reached |= (await check_seeds([2010], tmp_path, draw_criteria))[0]
-    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS}
+    assert reached | reached_by_analyses == set(oracle.PROMISES) - {ATTESTATIONS, COLLUDERS}
     sending = [[start for start in story if start.of_kind("upload", "evaluation", "statistics")] for story in stories]
     assert sum(map(bool, sending)) >= 0.8 * len(stories)
     starts = [start for story in sending for start in story]

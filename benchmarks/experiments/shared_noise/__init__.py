@@ -1,0 +1,1 @@
+"""Shared noise, compared with DP-SGD on the pooled rows."""
