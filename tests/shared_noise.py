@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
+from metisfl.shared_noise import SharedStep
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.tasks.local import local_context, local_steps
 from metisfl_learner.terms import Terms

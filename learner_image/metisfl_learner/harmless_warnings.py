@@ -27,6 +27,7 @@ _FROM_CODE_OR_SETTINGS = {
     "MonitorUnavailable",
     "NoMetricsLogged",
     "OptimizerChanged",
+    "OptimizerNotUsed",
     "OverlapDeclined",
     "ParameterNotInState",
     "PeersNotAttesting",

@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.differential_privacy.randomness import DEVICE_BLOCK, PrivateRng, Shape
-from metisfl.differential_privacy.shared_noise import SharedStep
+from metisfl.shared_noise import SharedStep
 from metisfl_learner.persons import Persons
 
 COMPARING_LOSS = (

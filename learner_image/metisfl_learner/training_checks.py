@@ -52,7 +52,6 @@ def warn_of_unused_optimizer(context: LearnerContext) -> None:
         "OptimizerNotUsed",
         "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate, without "
         "the learner's optimizer, schedule and gradient limit; for momentum or Adam, set aggregation.serverOptimizer",
-        harmless=True,
     )
 
 

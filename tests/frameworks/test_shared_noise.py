@@ -5,7 +5,7 @@ import optax
 import pytest
 from peft import LoraConfig, get_peft_model
 
-from metisfl.differential_privacy.shared_noise import SharedStep
+from metisfl.shared_noise import SharedStep
 from metisfl_learner.adapters.jax import JaxLearner
 from metisfl_learner.adapters.transformers import TransformersLearner
 from tests.frameworks.test_transformers import classifier, texts

@@ -20,12 +20,12 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.differential_privacy.shared_noise import SharedSum
 from metisfl.secure_aggregation import fixed_point
 from metisfl.secure_aggregation.masks import CHECK_WORDS, Mask, apply_masks, mask_check_values
 from metisfl.secure_aggregation.packing import SPARE_WORDS, Magnitude, Packing
 from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.weights import accumulated_steps
+from metisfl.shared_noise import SharedSum
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer, Layout, is_float
 from metisfl.wire.masked import is_quantised, masked_parts, masked_values, masked_words, quantised_tensors

@@ -1,4 +1,4 @@
-"""Plans the steps of a federation with shared noise (`metisfl.differential_privacy.shared_noise`)."""
+"""Plans the steps of a federation with shared noise (`metisfl.shared_noise`)."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from contextlib import suppress
 
 from metisfl.differential_privacy.accountant import epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
-from metisfl.differential_privacy.shared_noise import SharedStep, SharedSum
 from metisfl.differential_privacy.shares import statistics_cost
 from metisfl.federation.shared_steps import shared_step
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.shared_noise import SharedStep, SharedSum
 from metisfl.spec import FederationSpec
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.rounds.values.tasks import TaskId

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.differential_privacy.accountant import Divergences
 from metisfl.differential_privacy.budget import Budget
-from metisfl.differential_privacy.shared_noise import SharedStep, planned_noise
+from metisfl.shared_noise import SharedStep, planned_noise
 from metisfl.spec import FederationSpec
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from metisfl.differential_privacy.accountant import Divergences, as_divergences, divergences
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
-from metisfl.differential_privacy.shared_noise import DEVIATION, SharedStep
 from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.shared_noise import DEVIATION, SharedStep
 from metisfl.sites.budget_file import FILE, Account, BudgetFile, bounds_persons, largest, total
 from metisfl.sites.record import OWN_BUDGET, Record
 from metisfl_learner.exits import ExitCode, FatalError

@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl.logs import ContextLogger
 from metisfl.metrics.pooled import CONFUSION_MATRIX
 from metisfl.metrics.private import NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.shared_noise import SharedStep
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_learner.exits import ExitCode, FatalError

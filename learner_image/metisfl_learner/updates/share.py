@@ -1,4 +1,4 @@
-"""A learner's part of a step with shared noise (`metisfl.differential_privacy.shared_noise`)."""
+"""A learner's part of a step with shared noise (`metisfl.shared_noise`)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.shared_noise import SharedStep
 from metisfl.wire.layout import Buffer, Layout, Segment, is_float, numpy_dtype
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.user_code.checks import DivergedError, LearnerError

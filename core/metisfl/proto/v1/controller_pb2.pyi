@@ -749,7 +749,7 @@ Global___PrivacyPlan: _TypeAlias = PrivacyPlan  # noqa: Y015
 
 @_typing.final
 class SharedStep(_message.Message):
-    """A step of DP-SGD on the examples of all learners (metisfl.differential_privacy.shared_noise)."""
+    """A step of DP-SGD on the examples of all learners (metisfl.shared_noise)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

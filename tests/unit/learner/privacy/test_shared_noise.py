@@ -8,9 +8,9 @@ import pytest
 import torch
 from sklearn.linear_model import SGDRegressor
 
-from metisfl.differential_privacy.shared_noise import SharedStep
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.shared_noise import SharedStep
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.sklearn import SklearnLearner

@@ -5,9 +5,9 @@ import pytest
 from scipy.stats import norm
 
 from metisfl.differential_privacy.accountant import ORDERS, divergences, epsilon_of
-from metisfl.differential_privacy.shared_noise import DEVIATION, SharedStep, SharedSum
 from metisfl.federation.shared_steps import shared_step
 from metisfl.secure_aggregation.errors import SecureAggregationError
+from metisfl.shared_noise import DEVIATION, SharedStep, SharedSum
 from metisfl.spec import SpecError, parse_federation
 from tests.integration.in_process import federation
 
