@@ -20,7 +20,7 @@ _MAX_ROUNDS = 1_000_000
 
 
 class _WithoutMasks(FederationSpec):
-    """Clients send their shares of the noise in the clear. `minContributors` still applies."""
+    """Masks cancel out in the sum, so clients send their updates in the clear. `minContributors` still applies."""
 
     @property
     def scheme(self) -> Scheme:
@@ -75,14 +75,17 @@ class Scenario:
         limits = {"max_rounds", "max_duration_seconds", "too_few_learners_seconds"}
         # Evaluations take no simulated time, so only version 0 and the last one are evaluated.
         evaluation = {"every_rounds": _MAX_ROUNDS, "local_baseline": spec.evaluation.local_baseline}
-        timing = FederationSpec.model_construct(
+        privacy = spec.privacy
+        if privacy is not None and not spec.noise.facts.secret_participants:
+            privacy = privacy.model_copy(update={"differential_privacy": None})
+        timing = type(spec).model_construct(
             learner=spec.learner,
             learner_groups=spec.learner_groups,
             training=spec.training,
             protocol=spec.protocol,
             selection=spec.selection,
             evaluation=type(spec.evaluation)(**evaluation),
-            privacy=spec.privacy if spec.noise.facts.secret_participants else None,
+            privacy=privacy,
             aggregation=stand_in_aggregation(spec),
             termination=type(spec.termination)(**spec.termination.model_dump(include=limits)),
         )
@@ -105,7 +108,7 @@ class Scenario:
             for group in self.federation.spec.learner_groups
         ]
         spec = self.federation.spec.model_copy(update={"learner_groups": groups})
-        if spec.noise.facts.shared:
+        if spec.scheme.facts.masked:
             spec = _WithoutMasks.model_construct(spec.model_fields_set, **dict(spec))
         return self.federation.model_copy(update={"spec": spec})
 

@@ -13,8 +13,6 @@ def refusals(spec: FederationSpec) -> list[str]:
     """One line for each field that is set and cannot be simulated."""
     document = spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     reasons = dict(refusal for key, value in document.items() for refusal in _refused(key, value))
-    if spec.noise.facts.shared:  # Masks cancel out exactly, and nothing else is done to the shares.
-        reasons.pop("privacy.secureAggregation", None)
     if spec.table is not None and spec.table.has_statistics:  # also by default
         reasons["table.statistics"] = (
             "clients add up no statistics; set it to Disabled, and table.scaling to Range or None"

@@ -68,7 +68,8 @@ OWN, REFUSED, SIMULATED, IGNORED = InGroups.OWN, InGroups.REFUSED, InSimulations
 
 NEEDS_A_RUN = "remove it, or use `metisfl run`"
 _NO_SWARM = "clients neither encrypt nor merge; without it, the model is the same up to rounding"
-_NO_KEYS = "clients exchange no keys; without it, the model is the same up to rounding"
+_NO_KEYS = "clients do not encrypt; without it, the model is the same up to rounding"
+_NO_RANGE = "clients do not clip single values; remove it, or use `metisfl run`"
 _NO_GROUPS = "all clients are connected to one controller"
 _NO_PAUSES = "simulated time has no pauses, so set maxDurationSeconds instead"
 _POD = " ".join(map(to_camel, PodOptions.model_fields))
@@ -122,7 +123,9 @@ ROWS: tuple[Row, ...] = (
     ),
     *_rows("transport", "codec topK", SECTION, OWN, SIMULATED),
     Row("transport.compression", SECTION, OWN, "the time of a transfer is computed from its uncompressed size"),
-    Row("privacy.secureAggregation", SECTION, INHERITED, _NO_KEYS),
+    Row("privacy.secureAggregation.type", SECTION, INHERITED_WHOLE, _NO_KEYS),
+    Row("privacy.secureAggregation.minContributors", SECTION, INHERITED_WHOLE, SIMULATED),
+    Row("privacy.secureAggregation.clippingRange", SECTION, INHERITED_WHOLE, _NO_RANGE),
     *_rows("privacy.differentialPrivacy", "unit epsilon delta", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "clipNorm noiseMultiplier", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "metrics evaluatedVersions", SECTION, INHERITED_WHOLE, SIMULATED),

@@ -103,7 +103,8 @@ def test_the_initial_model_is_from_before_a_private_learners_first_try(tmp_path:
     assert load_file(tmp_path / "out" / "model.safetensors")["w"].mean() == pytest.approx(0, abs=1)
 
 
-def test_clients_share_the_noise_as_in_a_run(tmp_path: Path) -> None:
+@pytest.mark.parametrize("codec", ["Float32", "Int4"])
+def test_clients_share_the_noise_as_in_a_run(tmp_path: Path, codec: str) -> None:
     noise = {"epsilon": "50", "noiseMultiplier": "2", "clipNorm": "0.5", "sharedNoise": {}}
     project = Project.create(
         tmp_path,
@@ -111,6 +112,7 @@ def test_clients_share_the_noise_as_in_a_run(tmp_path: Path) -> None:
         learner=STILL,
         privacy={"secureAggregation": {"minContributors": 4}, "differentialPrivacy": noise},
         training={"steps": 1, "batchSize": 100_000, "learningRate": "1"},
+        transport={"codec": codec},
         termination={"maxRounds": 4},
     )
     project.simulate("out")
@@ -119,3 +121,21 @@ def test_clients_share_the_noise_as_in_a_run(tmp_path: Path) -> None:
     assert w[0] == pytest.approx(-4 * 0.5, abs=5 * deviation)
     assert w[1:].std() == pytest.approx(deviation, rel=0.015)
     assert spent(tmp_path / "out") == pytest.approx(epsilon_of(divergences(1, 2, 4), DELTA))
+
+
+@pytest.mark.parametrize("options", [[], ["--no-training"]])
+def test_masks_keep_their_fewest_contributors_and_upload_sixteen_bits(tmp_path: Path, options: list[str]) -> None:
+    project = Project.create(
+        tmp_path,
+        {"groups": [{"name": "a", "clients": 6, "lostPercent": 30}]},
+        learner=STILL,
+        privacy={"secureAggregation": {"minContributors": 5}},
+        protocol={"synchronous": {"quorumPercent": 10, "roundDeadlineSeconds": 600}},
+        transport={"codec": "Int4"},
+        termination={"maxRounds": 4},
+    )
+    project.simulate("out", *options)
+    counts = project.query("out", "SELECT count(*) FROM participants WHERE standing = 'contributed' GROUP BY round")
+    assert (len(counts), min(counts)) == (4, (5,))
+    summary = json.loads((tmp_path / "out" / "simulation.json").read_text())
+    assert summary["usedTasks"] <= summary["bytesReceived"] / (2 * 100_000) <= summary["tasks"]
