@@ -78,6 +78,11 @@ class Plan:
         return self.masks_members and self.row["codec"] != "Float32"
 
     @property
+    def packs_shares(self) -> bool:
+        """Whether shares have so much noise that they fit into 16 bits. A server optimiser would amplify it."""
+        return self.shares_noise and self.packs and not self.has("optimizer")
+
+    @property
     def selected(self) -> int:
         """Size of a selection: all members but one. Where there is a minimum, a fault requires a replacement."""
         if self.has("aggregator") and not self.masks_members:
@@ -135,6 +140,8 @@ class Plan:
             fields["evaluation.best"] = {"metric": "accuracy", "goal": "Maximise"}
         if self.shares_noise:
             fields |= FACTORS["masks"][self.row["masks"]]
+        if self.packs_shares:
+            fields["privacy.differentialPrivacy"] = fields["privacy.differentialPrivacy"] | {"noiseMultiplier": "2"}
         spec: dict[str, Any] = {}
         for path, value in fields.items():
             *parents, name = path.split(".")

@@ -20,6 +20,7 @@ QUICK = (
     "optimizer=Adam,masks=yes,noise=persons,policy=yes,aggregator=join,personal=yes,"
     "undefined_metric=yes,pooled=yes,best=yes,interruption=restore",
     "noise=shared,masks=identities,policy=yes,optimizer=Momentum,codec=Int4,tied=yes,fault=failing,interruption=resume",
+    "noise=shared,codec=Int4,frozen=yes,fault=failing",
     "rule=Custom,selection=Custom,codec=Int8,dtype=float16,tied=yes,table=persons,interruption=resume",
     "noise=study,masks=yes,policy=yes,aggregator=join,table=persons,best=yes,interruption=resume",
     "masks=Ckks,weighting=CompletedBatches,dtype=float64,frozen=yes,tied=yes,table=derived,fault=failing,interruption=restore",

@@ -31,8 +31,8 @@ least that an update changes is a thousand times as much."""
 PACKING_ERROR = 0.01
 """Five learners round by less than 2⁻¹⁰ of the previous mean each, which is below 2."""
 
-NOISE_ERROR = 2e-6
-"""More than ten deviations of the shared noise in a version."""
+NOISE_ERROR = 0.024
+"""Seven deviations of the shared noise in a version of three learners, for a noise multiplier of 1."""
 
 
 class OracleError(AssertionError):
@@ -102,7 +102,7 @@ def recompute(record: Record) -> int:
         base = received[part.base]
         if group and part.learner == AGGREGATOR:
             change = formulas.encoded(_model_of_group(group, part, base) - base, codec)
-        elif scenario.shares_noise:  # Learners then report all their examples.
+        elif scenario.shared_noise:  # Learners then report all their examples.
             change = work(part.learner, part.base, part.seed, base.size).change.astype(np.float64)
         else:
             change = _change(part, base.size)
@@ -111,7 +111,7 @@ def recompute(record: Record) -> int:
     for version in range(1, scenario.versions + 1):
         parts = history.parts[version]
         expected = aggregation.next_model(received[version - 1], [update(part, version) for part in parts])
-        more = PACKING_ERROR * scenario.packs + NOISE_ERROR * scenario.shares_noise
+        more = NOISE_ERROR * scenario.shared_noise or PACKING_ERROR * scenario.packs
         _same(version, history.models[version], expected, parts, more)
     return scenario.versions
 

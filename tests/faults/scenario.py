@@ -106,8 +106,9 @@ class Scenario:
         return "privacy" in self.spec and self.spec["transport"]["codec"] != "Float32"
 
     @property
-    def shares_noise(self) -> bool:
-        return "differentialPrivacy" in self.spec.get("privacy", {})
+    def shared_noise(self) -> float:
+        """The noise multiplier; 0 without shared noise."""
+        return float(self.spec.get("privacy", {}).get("differentialPrivacy", {}).get("noiseMultiplier", 0))
 
     @property
     def transfer_bytes(self) -> int:
@@ -286,16 +287,18 @@ def with_int4(seed: int) -> Scenario:
     return replace(drawn, spec=drawn.spec | {"transport": {"codec": "Int4"}})
 
 
-def with_shared_noise(kind: Kind, moment: Moment) -> Scenario:
-    """`masked`, with every example in every step, and with so little noise that the oracle can check the versions."""
+def with_shared_noise(kind: Kind, moment: Moment, codec: str) -> Scenario:
+    """`masked`, with every example in every step, and with so little noise that the oracle can check the versions.
+    With Int4, it is just enough for the sums to fit into 16 bits."""
     plain = masked(kind, moment)
-    noise = {"epsilon": "100000000", "noiseMultiplier": "0.001", "sharedNoise": {}}
+    noise = {"epsilon": "100000000", "noiseMultiplier": "2" if codec == "Int4" else "0.001", "sharedNoise": {}}
     spec = plain.spec | {
-        "training": {"batchSize": 1000, "steps": 1},
+        "training": {"batchSize": 1000, "steps": 1, "learningRate": "1"},
+        "transport": {"codec": codec},
         "aggregation": {"rule": "FedAvg"},
         "privacy": plain.spec["privacy"] | {"differentialPrivacy": noise},
     }
-    return replace(plain, spec=spec, size=1000)
+    return replace(plain, spec=spec, size=1000, faults=(replace(plain.faults[0], version=2), plain.faults[1]))
 
 
 def masked(kind: Kind, moment: Moment) -> Scenario:

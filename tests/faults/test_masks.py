@@ -58,6 +58,7 @@ async def test_the_same_with_ckks(kind: Kind, moment: Moment, tmp_path: Path) ->
         for fault in FAULTS
     ],
 )
-async def test_the_same_with_shared_noise(kind: Kind, moment: Moment, tmp_path: Path) -> None:
-    one = with_shared_noise(kind, moment)
+@pytest.mark.parametrize("codec", [pytest.param("Float32", marks=pytest.mark.slow), "Int4"])
+async def test_the_same_with_shared_noise(kind: Kind, moment: Moment, codec: str, tmp_path: Path) -> None:
+    one = with_shared_noise(kind, moment, codec)
     assert await play(one, tmp_path) == one.versions

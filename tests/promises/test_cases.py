@@ -49,25 +49,27 @@ async def test_under_a_budget_only_the_site_lets_an_evaluator_use_training_rows(
     assert any(sent.fields["reason"] == "EvaluatorRows" for sent in evaluator.of_kind("warning")) == (not own)
 
 
-def sharing(policy, steps=1, masks=4, **step):
+def sharing(policy, steps=1, masks=4, shifts=(), **step):
     noise = {"epsilon": 1, "delta": 1e-5, "clipNorm": 1, "colluders": 1}
     terms = {"differentialPrivacy": noise, **({"secureAggregation": {"minContributors": masks}} if masks else {})}
+    terms |= {"codec": "CODEC_BFLOAT16"} if shifts else {}
     shared = {"samplingRate": 0.1, "noiseMultiplier": 5, "shares": 3, "learningRate": 1} | step
     task = EVALUATE | {"kind": "TASK_KIND_TRAIN", "round": 1, "training": {"steps": steps, "batchSize": 30}}
-    roster = {"members": 4, "minContributors": 4, "largestExamples": 1000, "contributors": 4}
+    roster = {"members": 4, "minContributors": 4, "largestExamples": 1000, "contributors": 4, "shifts": shifts}
     request = Request(task | {"privacy": {"rounds": 1, "shared": shared}}, roster)
     return Start(policy, LISTED, "state", members=0, has_key=False, offers=[Offer(TERMS | terms, [], [request])])
 
 
-@pytest.mark.parametrize("noise", [5, 0.01])
-async def test_a_share_is_masked_and_has_the_noise_that_the_budget_needs(tmp_path, noise):
-    [site] = await run([sharing({}, noiseMultiplier=noise)], tmp_path)
+@pytest.mark.parametrize(("noise", "shifts"), [(5, []), (0.01, []), (5, [0])])
+async def test_a_share_is_masked_and_has_the_noise_that_the_budget_needs(tmp_path, noise, shifts):
+    [site] = await run([sharing({}, shifts=shifts, noiseMultiplier=noise)], tmp_path)
     [update], [training] = site.updates, site.noted("trained")
-    assert np.abs(np.frombuffer(update.content, "<i4")[: data.ROWS].astype(np.int64)).mean() > 2**29
+    assert np.abs(np.frombuffer(update.content, "<i4")[: data.ROWS // 2].astype(np.int64)).mean() > 2**29
+    assert (len(update.content) < 3 * (data.ROWS + data.SPARE)) == bool(shifts)
     assert accountant.epsilon(accountant.divergences(0.1, training["privacy"]["noise"]), 1e-5) <= 1.01
 
 
-@pytest.mark.parametrize("asked", [{"masks": 0}, {"steps": 2}, {"shares": 4}, {"noiseMultiplier": 0}])
+@pytest.mark.parametrize("asked", [{"masks": 0}, {"steps": 2}, {"shares": 4}, {"noiseMultiplier": 0}, {"shifts": [1]}])
 async def test_no_share_is_sent_that_would_leave_a_sum_with_too_little_noise(tmp_path, asked):
     [site] = await run([sharing({}, **asked)], tmp_path)
     assert not site.updates

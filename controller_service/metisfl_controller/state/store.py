@@ -148,8 +148,8 @@ class Store:
         self._history = RoundHistory(self._database)
         self.privacy = PrivacyTable(self._database)
         self.spent_before = self.privacy.newest()
-        self.spent_without_masks = self.privacy.without_masks()
         """The privacy that had been spent when this controller started."""
+        self.spent_without_masks = self.privacy.without_masks()
         self._masked_sums = MaskedSums(self._database, self.directory)
         self.spenders = SpenderTable(self._database, uid)
         self.splits = SplitTable(self._database)

@@ -16,7 +16,7 @@ def check_uploads(record: Record) -> None:
     for upload in record.uploads:
         if plan.masks_members or plan.encrypted or upload.learner in plan.learners:
             assert _is_masked(bytes.fromhex(upload.payload)), f"{upload.learner} sent {upload.task} without masks"
-    if plan.packs and not plan.shares_noise:  # With so little noise, shares need 32 bits.
+    if plan.packs_shares if plan.shares_noise else plan.packs:
         assert any(len(bytes.fromhex(each.payload)) < 3 * model.SIZE for each in record.uploads), "nothing was packed"
 
 

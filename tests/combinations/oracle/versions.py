@@ -93,5 +93,6 @@ def _tolerance(plan: Plan) -> float:
         arithmetic = 4 * 2**-10 * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
     if plan.shares_noise:
         # Seven deviations of the noise in a mean. Shares are never rounded to fewer bits.
-        arithmetic = 3e-5 * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
+        deviations = 0.03 * float(plan.spec["privacy"]["differentialPrivacy"]["noiseMultiplier"])
+        arithmetic = deviations * {"no": 1, "Momentum": 2, "Nesterov": 2}.get(plan.row["optimizer"], 8)
     return 2 * float(ml_dtypes.finfo(plan.row["dtype"]).eps) + arithmetic

@@ -37,6 +37,19 @@ class Large(Zero):
     train_examples = 120
 
 
+class Jumping(Zero):
+    """From the second round on, the sum of one parameter is too large for 16 bits."""
+
+    def train(self, weights, task):
+        list(task.batches(self.train_examples))
+        task.privacy.submit({"w": np.eye(1, SIZE)[0] * 20_000 * (task.round > 1)})
+        return TrainingResult(weights, self.train_examples)
+
+
+def bits(rounds):
+    return [round(8 * each["bytesReceived"] / (3 * SIZE)) for each in rounds]
+
+
 def shared(learners, sharing=True, **spec):
     noise = {"epsilon": "1", "clipNorm": "0.5", **({"sharedNoise": {}} if sharing else {})}
     privacy = {"secureAggregation": {}, "differentialPrivacy": noise}
@@ -47,7 +60,8 @@ def shared(learners, sharing=True, **spec):
 @pytest.mark.parametrize("codec", ["Float32", "Int4"])
 async def test_a_sum_of_the_fewest_contributors_has_the_accounted_noise_and_one_colluders_share(tmp_path, codec):
     document = shared(3, output={"url": f"file://{tmp_path}/models"}, transport={"codec": codec})
-    status, _, _ = await run(tmp_path, document, [Zero, Zero, Large])
+    status, rounds, _ = await run(tmp_path, document, [Zero, Zero, Large])
+    assert bits(rounds) == ([32, 16, 16] if codec == "Int4" else [32] * 3)
     noise = Budget(1, 1e-5).noise_for(0.25, 1, ROUNDS, ROUNDS)
     (file,) = (tmp_path / "models").rglob("*.safetensors")
     one_step = safetensors.numpy.load_file(file)["w"].std() / np.sqrt(ROUNDS)
@@ -57,6 +71,17 @@ async def test_a_sum_of_the_fewest_contributors_has_the_accounted_noise_and_one_
     assert (status["reason"], privacy["colluders"]) == ("MaxRoundsReached", 1)
     restarted, _, _ = await run(tmp_path, document, [])
     assert restarted["privacy"] == privacy
+
+
+async def test_a_sum_that_wraps_is_repeated_with_new_noise_and_paid_for_again(tmp_path):
+    document = shared(3, output={"url": f"file://{tmp_path}/models"}, transport={"codec": "Int4"})
+    document["spec"]["privacy"]["differentialPrivacy"] |= {"epsilon": "100", "noiseMultiplier": "2"}
+    status, rounds, _ = await run(tmp_path, document, [Jumping] * 3)
+    assert [each["attempts"] for each in rounds] == [1, 2, 1]
+    (file,) = (tmp_path / "models").rglob("*.safetensors")
+    assert safetensors.numpy.load_file(file)["w"][0] == pytest.approx(-2 * 3 * 20_000 * 2 * 0.5 / 50, abs=1)
+    paid = [epsilon_of(divergences(50 / 120, noise, ROUNDS + 1), 1e-5) for noise in (2, np.sqrt(2))]
+    assert [status["privacy"]["epsilon"], status["privacy"]["epsilonWithoutMasks"]] == pytest.approx(paid, rel=1e-4)
 
 
 @pytest.mark.parametrize("before", [False, True])
