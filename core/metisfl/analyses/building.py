@@ -3,41 +3,58 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
 
 from metisfl.analyses.baseline import Table
+from metisfl.analyses.built_in import BuiltIn
 from metisfl.analyses.cox import Cox
 from metisfl.analyses.glm import Glm
 from metisfl.analyses.interface import Analysis, AnalysisError, Result
 from metisfl.analyses.kaplan_meier import KaplanMeier
+from metisfl.analyses.piecewise import PiecewiseCox
+from metisfl.analyses.propensity import Weighted
 from metisfl.analyses.trees.boosting import BoostedTrees
+from metisfl.analyses.weighted_curves import WeightedKaplanMeier
+from metisfl.analyses.weighted_table import WeightedTable
 from metisfl.api.analyses import AnalysisResult, CustomResult
 from metisfl.entrypoints import ClassKind
 from metisfl.spec.analyses import AnalysisSpec, AnalysisType
+from metisfl.spec.studies import propensity_model, weights_problems
 from metisfl.spec.table import TableSpec
 
-_BUILT_IN: Mapping[AnalysisType, type[Analysis]] = {
+_BUILT_IN: Mapping[AnalysisType, type[BuiltIn]] = {
     AnalysisType.TABLE: Table,
     AnalysisType.GLM: Glm,
     AnalysisType.KAPLAN_MEIER: KaplanMeier,
     AnalysisType.COX: Cox,
     AnalysisType.BOOSTED_TREES: BoostedTrees,
 }
+_WITH_WEIGHTS = {**_BUILT_IN, AnalysisType.TABLE: WeightedTable, AnalysisType.KAPLAN_MEIER: WeightedKaplanMeier}
 
 
-def build_analysis(spec: AnalysisSpec, table: TableSpec, *, masked: bool, component: str = "controller") -> Analysis:
+def build_analysis(
+    spec: AnalysisSpec,
+    table: TableSpec,
+    *,
+    masked: bool,
+    component: str = "controller",
+    study: Sequence[AnalysisSpec] = (),
+) -> Analysis:
     """Validates the entry again, because a site does not trust the controller.
 
     Type Custom imports the user's code, so a site asks its policy first. `component`: "controller" or "learner", for
-    messages about missing code. Raises AnalysisError, and CodeError if the code cannot be imported.
+    messages about missing code. `study`: all entries, for one with weights.
+    Raises AnalysisError, and CodeError if the code cannot be imported.
     """
-    if problems := spec.problems(table):
+    if problems := spec.problems(table) or list(weights_problems(spec, study)):
         raise AnalysisError("; ".join(problems))
     if spec.entrypoint is None:
-        return _BUILT_IN[spec.type](spec, table, masked)
+        model = propensity_model(spec, study)
+        built_in = PiecewiseCox if spec.baseline else (_WITH_WEIGHTS if model else _BUILT_IN)[spec.type]
+        return Weighted(built_in(spec, table, masked), model) if model else built_in(spec, table, masked)
     kind: ClassKind[Analysis] = ClassKind(Analysis, "metisfl.extensions.Analysis", "custom analysis", component)
     # The user's code may change the lists in the table, which `read_table` shares with every later reader.
     return kind.load(spec.entrypoint)(spec, table.model_copy(deep=True), masked)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, TypeAlias
 
@@ -13,9 +13,10 @@ from numpy.typing import NDArray
 
 from metisfl import text
 from metisfl.analyses.interface import Analysis, AnalysisError, Arrays, Question, Rows
-from metisfl.api.analyses import ColumnLabel, Problem, ProblemReason
+from metisfl.api.analyses import AnalysisResult, ColumnLabel, Problem, ProblemReason
 from metisfl.disclosure import sites
 from metisfl.disclosure.counts import is_small
+from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 
 Floats: TypeAlias = NDArray[np.float64]
@@ -29,12 +30,15 @@ MIN_SITES = "min_sites"
 """In each question of an analysis whose sites all send what `metisfl.disclosure` needs: the least number of sites
 behind a sum, which is 1 without masks. Other questions have the answers of release 0.3.0."""
 
-_LARGEST_VALUE = 1e20
+LARGEST_VALUE = 1e20
 """Sums of squares then fit into an answer."""
 
 
 class BuiltIn(Analysis):
     """An analysis of the rows that have a value in each of the `required` columns."""
+
+    also_required: Sequence[str] = ()
+    """The columns of the model that gives the weights."""
 
     @property
     @abstractmethod
@@ -42,6 +46,10 @@ class BuiltIn(Analysis):
 
     def first(self) -> Question:
         return Question()
+
+    def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
+        """`first`, for an analysis that may depend on the results of earlier ones."""
+        return self.first()
 
     @cached_property
     def declared(self) -> dict[str, ColumnSpec]:
@@ -58,14 +66,17 @@ class BuiltIn(Analysis):
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
         if "used" not in rows.cache:
-            rows.cache["used"] = rows.complete(*self.required)
+            rows.cache["used"] = rows.complete(*self.required, *self.also_required)
         return np.asarray(rows.cache["used"])
 
     def check(self, rows: Rows, min_count: int) -> None:
-        if rows.persons is not None and len(np.unique(persons := rows.persons[self.used(rows)])) < len(persons):
+        persons = (
+            None if rows.persons is None or self.spec.errors is Errors.CLUSTERED else rows.persons[self.used(rows)]
+        )
+        if persons is not None and len(np.unique(persons)) < len(persons):
             raise AnalysisError(
                 "a person has several rows, but the analysis treats rows as independent, and minCount would not "
-                "count persons; keep one row for each person"
+                "count persons; keep one row for each person, or set errors to Clustered in a Glm or Cox"
             )
         super().check(rows, min_count)
 
@@ -73,9 +84,13 @@ class BuiltIn(Analysis):
         """A column of the used rows, which must not be changed."""
         used = self.used(rows)
         values = rows[name] if used.all() else rows[name][used]
-        if (np.abs(values) > _LARGEST_VALUE).any():
-            raise AnalysisError(f"column '{name}' has values beyond ±{_LARGEST_VALUE:g}; use a larger unit")
+        if (np.abs(values) > LARGEST_VALUE).any():
+            raise AnalysisError(f"column '{name}' has values beyond ±{LARGEST_VALUE:g}; use a larger unit")
         return values
+
+    def weights(self, rows: Rows) -> Floats:
+        """Of the used rows."""
+        return np.ones(self.used(rows).sum()) if rows.weights is None else rows.weights
 
     def events(self, rows: Rows, name: str) -> Floats:
         """A column of the used rows that is 0 or 1."""
@@ -112,7 +127,10 @@ class BuiltIn(Analysis):
         left_out, found = self.shown(totals["left_out"]), list(problems)
         if left_out != 0:
             count = f"fewer than {self.table.min_count} rows" if left_out is None else f"{left_out:,} of the rows"
-            where = "a column of any analysis" if self.table.has_complete_rows else listed(self.required, "or")
+            if self.small(totals.get("left_out_persons", 0)):
+                left_out, count = None, f"rows of fewer than {self.table.min_count} persons"
+            required = list(dict.fromkeys([*self.required, *self.also_required]))
+            where = "a column of any analysis" if self.table.has_complete_rows else listed(required, "or")
             message = f"left out {count} for a missing value in {where}"
             found.append(Problem(reason=ProblemReason.ROWS_LEFT_OUT, message=message))
         return {
@@ -121,7 +139,7 @@ class BuiltIn(Analysis):
             "min_count": self.table.min_count,
             "labels": {
                 each.name: ColumnLabel(label=each.label, unit=each.unit)
-                for each in map(self.declared.__getitem__, self.columns)
+                for each in map(self.declared.__getitem__, (*self.columns, *self.also_required))
                 if each.label or each.unit
             },
             "problems": found,
@@ -195,6 +213,11 @@ def code_counts(values: Floats) -> Counts:
 
 def power_sums(values: Floats) -> Floats:
     return np.array([values.sum(), values @ values])
+
+
+def effective_rows(sums: Floats) -> Counts:
+    """Kish's (Σw)² / Σw², rounded down, from these two sums along the first axis. It is 0 only without rows."""
+    return np.asarray(sums[0] ** 2 / np.where(sums[1] > 0, sums[1], 1) + 1e-6).astype(np.int64)
 
 
 def rough_scale(count: int, sums: Floats) -> tuple[float, float]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from metisfl.analyses.building import build_analysis, document_of
@@ -19,17 +19,27 @@ from metisfl.wire.sums import Summands
 class Course:
     """The constructor and the methods may run a user's code, and raise AnalysisError."""
 
-    def __init__(self, entry: AnalysisSpec, table: TableSpec, *, masked: bool, min_sites: int | None = 1) -> None:
+    def __init__(
+        self,
+        entry: AnalysisSpec,
+        table: TableSpec,
+        *,
+        masked: bool,
+        min_sites: int | None = 1,
+        study: Sequence[AnalysisSpec] = (),
+    ) -> None:
         """`min_sites`: minContributors, or 1 without masks; None if a site cannot send what the rules need."""
         self._name, self._min_sites = entry.name, min_sites
         with _explained("the constructor"):
-            self._analysis = build_analysis(entry, table, masked=masked)
+            self._analysis = build_analysis(entry, table, masked=masked, study=study)
         # Kept for its cache. Otherwise, each step of trees would go through the whole forest again.
         self._no_rows = Rows.empty(self._analysis.columns)
 
-    def first(self) -> Step:
+    def first(self, results: Mapping[str, AnalysisResult] | None = None) -> Step:
+        """`results`: those of the earlier analyses."""
+        analysis = self._analysis
         with _explained("first()"):
-            question = self._analysis.first()
+            question = analysis.first_after(results or {}) if isinstance(analysis, BuiltIn) else analysis.first()
         if not isinstance(question, Question):
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
         if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:

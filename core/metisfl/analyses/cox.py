@@ -6,87 +6,211 @@ Without strata, sites would send sums for each time of an event, from which sing
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import Floats, named, triangle
+from metisfl.analyses.built_in import Floats, listed, named, power_sums, symmetric, triangle
+from metisfl.analyses.distributions import chi_square_p
 from metisfl.analyses.interface import Arrays, Question, Rows
-from metisfl.analyses.regression import Regression
-from metisfl.api.analyses import RegressionResult
+from metisfl.analyses.regression import Regression, meat_of
+from metisfl.api.analyses import HazardsTest, Problem, ProblemReason, RegressionResult
+from metisfl.disclosure import values as rules
+
+_SIGNIFICANT = 0.01
 
 
 class _Stratum:
     """A site's rows from the latest time to the earliest. At equal times, censored rows come first: they are still at
     risk. So the rows at risk of an event are those up to the last event that is tied with it."""
 
-    def __init__(self, design: Floats, time: Floats, event: Floats) -> None:
+    def __init__(
+        self, design: Floats, time: Floats, event: Floats, weights: Floats, persons: NDArray[np.intp] | None
+    ) -> None:
         order = np.lexsort((event, -time))
-        self.x = design.take(order, axis=1)
+        self.x, self.weights = design.take(order, axis=1), weights[order]
+        self.persons = None if persons is None else persons[order]
         if len(order):  # This changes no sum, and avoids differences of large numbers.
             self.x -= self.x.mean(axis=1, keepdims=True)
         self.events = np.flatnonzero(event[order])
-        _, self.starts, self.tie, sizes = np.unique(
+        _, self.starts, self.tie, self.sizes = np.unique(
             -time[order][self.events], return_index=True, return_inverse=True, return_counts=True
         )
-        self.ends = self.events[self.starts + sizes - 1]
-        self.fractions = (np.arange(len(self.events)) - self.starts[self.tie]) / sizes[self.tie]
+        self.ends = self.events[self.starts + self.sizes - 1]
+        self.fractions = (np.arange(len(self.events)) - self.starts[self.tie]) / self.sizes[self.tie]
 
     def at_risk(self, values: Floats) -> Floats:
         """For each event, the sum over the rows at risk, less Efron's fraction of the sum over the tied events."""
         tied = np.add.reduceat(values[self.events], self.starts)
         return np.asarray(values.cumsum()[self.ends][self.tie] - self.fractions * tied[self.tie])
 
-    def derivatives(self, beta: Floats) -> tuple[float, Floats, Floats]:
+    def while_at_risk(self, values: Floats) -> Floats:
+        """The transpose of `at_risk`: for each row, the sum over the events for which it is at risk."""
+        sums = np.zeros(len(self.weights))
+        sums[self.ends] = np.add.reduceat(values, self.starts)
+        sums = sums[::-1].cumsum()[::-1]
+        sums[self.events] -= np.add.reduceat(self.fractions * values, self.starts)[self.tie]
+        return sums
+
+    def mean_of_ties(self, values: Floats) -> Floats:
+        return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
+
+    def trend(self) -> Floats:
+        """For each event, one half less the site's Kaplan-Meier estimate just before it. Unlike a time, this is bounded,
+        and says nothing about when events happened."""
+        factors = (1 - self.sizes / (self.ends + 1))[::-1]
+        return np.asarray(0.5 - np.append(1, factors.cumprod()[:-1])[::-1][self.tie])
+
+    def derivatives(self, beta: Floats, *, with_trend: bool, with_meat: bool) -> tuple[float, Floats, Floats, Floats]:
+        """Likelihood, score, information and meat. `with_trend`: also of each term times `trend`, after the terms."""
+        size = len(beta) * (1 + with_trend)
+        meat = np.zeros((size, size))
         if not len(self.events):
-            return 0.0, np.zeros(len(beta)), np.zeros((len(beta), len(beta)))
+            return 0.0, np.zeros(size), meat, meat
         eta = beta @ self.x
         eta -= eta.max()
-        hazards = np.exp(eta)
-        risk = self.at_risk(hazards)
+        hazards, own = self.weights * np.exp(eta), self.weights[self.events]
+        risk, shares = self.at_risk(hazards), self.mean_of_ties(own)
         means = np.array([self.at_risk(hazards * line) / risk for line in self.x])
-        # With each row's expected number of events as its weight, no matrix is needed for each time.
-        expected = np.zeros(len(eta))
-        expected[self.ends] = np.add.reduceat(1 / risk, self.starts)
-        expected = expected[::-1].cumsum()[::-1]
-        expected[self.events] -= np.add.reduceat(self.fractions / risk, self.starts)[self.tie]
-        expected *= hazards
-        residuals = -expected
-        residuals[self.events] += 1
-        weighted = self.x * np.sqrt(expected)
-        likelihood = float((eta[self.events] - np.log(risk)).sum())
-        return likelihood, self.x @ residuals, weighted @ weighted.T - means @ means.T
+        trends = [np.ones(len(own)), self.trend()] if with_trend else [np.ones(len(own))]
+
+        def expected(factors: Floats) -> Floats:
+            return hazards * self.while_at_risk(factors * shares / risk)
+
+        def information(factors: Floats) -> Floats:
+            # With each row's expected number of events as its weight, no matrix is needed for each time.
+            return np.asarray((self.x * expected(factors)) @ self.x.T - (means * (factors * shares)) @ means.T)
+
+        def residuals(trend: Floats) -> Floats:
+            found = -expected(trend)
+            found[self.events] += trend * own
+            return found
+
+        if with_meat:
+            scores = np.vstack([self.x * residuals(trend) for trend in trends])
+            for line, (trend, mean) in zip(scores, ((each, mean) for each in trends for mean in means), strict=True):
+                line += expected(trend * mean)
+                line[self.events] -= trend * own * self.mean_of_ties(mean)
+            meat = meat_of(scores, self.persons)
+        score = np.concatenate([self.x @ residuals(trend) for trend in trends])
+        blocks = np.block([[information(one * other) for other in trends] for one in trends])
+        return float(own @ eta[self.events] - shares @ np.log(risk)), score, blocks, meat
 
 
-class Cox(Regression):
+class Hazards(Regression):
+    """What the models of proportional hazards share.
+
+    Their test is the score test of Grambsch and Therneau (Biometrika 81:515, 1994): whether a coefficient changes along
+    a trend in time. For it, the final sum has the score, the information and the meat of the model with these changes.
+    """
+
     has_intercept = False
+    method: str
 
     def labels(self, totals: Arrays) -> dict[str, Any]:
-        method = "Cox regression, stratified by site"
-        return {"type": "Cox", "method": method, "outcome": self.spec.event, "ratio_name": "Hazard ratio"}
+        return {
+            "type": "Cox",
+            "outcome": self.spec.event,
+            "ratio_name": "Hazard ratio",
+            **self.method_fields(self.method),
+        }
 
     def outcome(self, rows: Rows) -> Floats:
         return self.events(rows, named(self.spec.event))
+
+    def times(self, rows: Rows) -> Floats:
+        return self.not_negative(rows, named(self.spec.time))
+
+    def split(self, score: Floats, information: Floats, size: int) -> dict[str, ArrayLike]:
+        """The parts of an answer. The first `size` coefficients are those of the model itself."""
+        sums: dict[str, ArrayLike] = {"score": score[:size], "information": triangle(information[:size, :size])}
+        return sums | {"trend_score": score, "trend_information": triangle(information)} if score[size:].size else sums
+
+    def contribute_to_fit(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        sums = super().contribute_to_fit(rows, question)
+        if self.has_diagnostics(question):
+            sums |= self.review_of_events(rows, question)
+        return sums
+
+    def review_of_events(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """The test of a term that only a few events have, or lack, would tell when these happened. So each term gets a
+        histogram of the rows with an event, in which a person counts once."""
+        chosen, persons = np.flatnonzero(self.outcome(rows)), self.persons(rows)
+        if persons is not None:
+            chosen = chosen[np.unique(persons[chosen], return_index=True)[1]]
+        lines = self._design(rows, question)[:, chosen]
+        references = [1.0 * (self.values(rows, each.name)[chosen] == 0) for each in self.variables if each.values]
+        cells, powers = zip(*((rules.histogram(line), power_sums(line)) for line in (*lines, *references)), strict=True)
+        return {"event_cells": np.array(cells), "event_powers": np.array(powers)}
+
+    def further_problems(self, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
+        yield from ()
+
+    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> RegressionResult:
+        size, hidden, units = len(fit.beta), self.hidden_coefficients, self.units(question)
+        covariance = fit.covariance
+        if "meat" in totals:
+            covariance = covariance @ symmetric(totals["meat"])[:size, :size] @ covariance
+        own, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
+        profile, covariance = {**totals, "information": triangle(information)}, covariance[hidden:, hidden:]
+        terms, problems = self.fitted(question, profile, own, units @ own.beta, units @ covariance @ units.T)
+        is_tested = "trend_score" in totals and not fit.unbounded.any() and not self._shows_few_events(totals)
+        tests = list(self._tests(totals, fit)) if is_tested else []
+        if tests and tests[-1].p < _SIGNIFICANT:
+            names = [test.term for test in tests if test.term and test.p < 0.05]
+            message = (
+                f"the hazards are not proportional, so the ratios{f' of {listed(names)}' * bool(names)} are averages "
+                "over the follow-up; compare the curves, or analyse a shorter follow-up"
+            )
+            problems.append(Problem(reason=ProblemReason.NOT_PROPORTIONAL, message=message, terms=names))
+        return self.result(
+            totals,
+            [*problems, *self.further_problems(totals, own)],
+            terms=terms,
+            proportional_hazards=tests,
+            log_likelihood=None if self.spec.weights else float(totals["likelihood"]),
+            iterations=int(question["iteration"]),
+        )
+
+    def _shows_few_events(self, totals: Arrays) -> bool:
+        return any(
+            rules.shows_few_rows(cells, rules.squares_of(cells.sum(), powers), self.table.min_count)
+            for cells, powers in zip(totals["event_cells"], totals["event_powers"], strict=True)
+        )
+
+    def _tests(self, totals: Arrays, fit: newton.Fit) -> Iterator[HazardsTest]:
+        """One for each entry of `terms`, and last one of all."""
+        information, size = symmetric(totals["trend_information"]), len(fit.beta)
+        adjusted = np.hstack([-information[size:, :size] @ fit.covariance, np.eye(len(self.terms))])
+        score = adjusted @ totals["trend_score"]
+        variance = adjusted @ (symmetric(totals["meat"]) if "meat" in totals else information) @ adjusted.T
+        entries = [term.entry or term.column for term in self.terms]
+        for entry in (*dict.fromkeys(entries), None):
+            chosen = fit.kept[self.hidden_coefficients :] & [entry in (each, None) for each in entries]
+            part = variance[np.ix_(chosen, chosen)]
+            kept = newton.estimable(part, floor=1e-3 * float(totals["events"]))
+            if kept.any() and (inverse := newton.inverse(part, kept)) is not None:
+                statistic, freedom = float(score[chosen] @ inverse @ score[chosen]), int(kept.sum())
+                p = chi_square_p(statistic, freedom)
+                yield HazardsTest(term=entry, chi_square=statistic, degrees_of_freedom=freedom, p=p)
+
+
+class Cox(Hazards):
+    is_stratified = True
+    method = "Cox regression, stratified by site"
 
     def begin(self, totals: Arrays) -> dict[str, Any]:
         return newton.start(np.zeros(len(self.terms)))
 
     def prepare(self, rows: Rows, design: Floats) -> _Stratum:
-        return _Stratum(design, self.not_negative(rows, named(self.spec.time)), self.outcome(rows))
+        return _Stratum(design, self.times(rows), self.outcome(rows), self.weights(rows), self.persons(rows))
 
     def derivatives(self, prepared: _Stratum, beta: Floats, question: Question) -> dict[str, ArrayLike]:
-        likelihood, score, information = prepared.derivatives(beta)
-        return {"likelihood": likelihood, "score": score, "information": triangle(information)}
-
-    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> RegressionResult:
-        units = self.units(question)
-        terms, problems = self.fitted(question, totals, fit, units @ fit.beta, units @ fit.covariance @ units.T)
-        return self.result(
-            totals,
-            problems,
-            terms=terms,
-            log_likelihood=float(totals["likelihood"]),
-            iterations=int(question["iteration"]),
-        )
+        with_meat = self.wants_meat(question)
+        found = prepared.derivatives(beta, with_trend=self.has_diagnostics(question), with_meat=with_meat)
+        likelihood, score, information, meat = found
+        sums = {"likelihood": likelihood, **self.split(score, information, len(beta))}
+        return sums | {"meat": triangle(meat)} if with_meat else sums

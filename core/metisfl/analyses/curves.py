@@ -20,7 +20,7 @@ from metisfl.disclosure.counts import bounds_of, is_small, spaced
 _Mask: TypeAlias = NDArray[np.bool_]
 
 
-def at_risk(counts: Counts) -> Floats:
+def at_risk(counts: Counts | Floats) -> Floats:
     """Shape (…, cells), from (…, 2, cells). Rows that are censored in a cell are at risk in it."""
     return np.asarray(counts.sum(axis=-2)[..., ::-1].cumsum(axis=-1)[..., ::-1], np.float64)
 
@@ -37,8 +37,7 @@ class Estimate:
         self._rows, self._risk, events = int(counts.sum()), at_risk(counts), counts[1]
         self._lost, self._ended = counts.cumsum(axis=1)
         self._remaining = self._rows - self._lost - self._ended
-        self._survival = np.cumprod(1 - events / np.maximum(self._risk, 1))
-        self._error = np.sqrt(np.cumsum(events / np.maximum(self._risk * (self._risk - events), 1)))
+        self._survival, self._error = self._estimate(counts)
         is_inside = (self._survival > 0) & (self._survival < 1)
         factor = np.exp(Z95 * self._error / -np.log(np.where(is_inside, self._survival, 0.5)))
         self._lower, self._upper = self._survival**factor, self._survival ** (1 / factor)
@@ -72,6 +71,12 @@ class Estimate:
             at_times=[self._at_chosen(cell) for cell in self._chosen],
             **(self._median(is_rounded) if points and not self._small(self._ended[-1]) else withheld_median()),
         )
+
+    def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
+        """The survival in each cell, and the standard error of its logarithm."""
+        risk, events = self._risk, counts[1]
+        variance = np.cumsum(events / np.maximum(risk * (risk - events), 1))
+        return np.cumprod(1 - events / np.maximum(risk, 1)), np.sqrt(variance)
 
     def _small(self, counts: Any) -> _Mask:
         return is_small(counts, self._min_count)

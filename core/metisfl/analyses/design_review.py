@@ -36,12 +36,22 @@ class Finding:
 
 
 def contribute(
-    design: Floats, question: Question, min_count: int, *, stratified: bool = False, has_events: bool = True
+    design: Floats,
+    question: Question,
+    min_count: int,
+    *,
+    stratified: bool = False,
+    has_events: bool = True,
+    persons: NDArray[np.intp] | None = None,
+    weights: Floats | None = None,
 ) -> dict[str, ArrayLike]:
-    """`stratified`: the model only compares the rows of a site with each other, and only if the site `has_events`."""
+    """`stratified`: the model only compares the rows of a site with each other, and only if the site `has_events`.
+    `persons`: see `span`. `weights`: a fit determines the sums of the weighted columns, so these are searched."""
     step = int(question.checked("review", (), 0, _SITES))
     if "within" in question:
         design = np.vstack([design[:1], span.within_site(design[1:]) * has_events])
+    if weights is not None and step != _SITES:
+        design = design * weights
     if step == _GRAM:
         return {"gram": triangle(design @ design.T)}
     z = _matrix(question, "basis", len(design), len(design)) @ design
@@ -51,22 +61,23 @@ def contribute(
         return {_DIRECTIONS: sites.directions(z)}
     gram = {"gram": triangle(z @ z.T)}
     if step == _LEVERAGES:
-        return {**gram, "leverages": triangle(span.leverage_gram(z))}
+        return {**gram, "leverages": triangle(span.leverage_gram(z, persons))}
     suspects = _matrix(question, "suspects", span.MAX_SUSPECTS, len(z))
-    return {**gram, **span.probe(z, suspects, int(question.checked("rows", (), 1)), min_count)}
+    return {**gram, **span.probe(z, suspects, int(question.checked("rows", (), 1)), min_count, persons)}
 
 
 def advance(
     question: Question, totals: Arrays, min_count: int, min_sites: int, *, stratified: bool = False
 ) -> Question | Finding | None:
-    """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`."""
-    step, rows = int(question["review"]), int(totals["rows"])
+    """The next question, a finding, or None if the model may be fitted. `totals` also has the number of `rows`, and
+    of `persons` if these have several."""
+    step, rows = int(question["review"]), int(totals.get("persons", totals["rows"]))
     if step == _SITES:
         direction = sites.direction_of_few(totals[_DIRECTIONS], min_sites)
         return None if direction is None else _finding(question, direction, of_sites=True)
     gram = symmetric(totals["gram"])
     if step == _GRAM:
-        variances = np.maximum(gram.diagonal() / rows - (gram[0] / rows) ** 2, 1e-300)
+        variances = np.maximum(gram.diagonal() / gram[0, 0] - (gram[0] / gram[0, 0]) ** 2, 1e-300)
         state = {"basis": span.basis_of(gram, rows), "sizes": 2.0 ** np.round(np.log2(variances) / 2), "rows": rows}
         return question.replace(review=_LEVERAGES if min_count > 1 else _SITES, **state)
     if step == _LEVERAGES:
@@ -83,12 +94,14 @@ def advance(
     return question.replace(review=_SITES) if min_sites > 1 else None
 
 
-def of_own_rows(design: Floats, min_count: int) -> Finding | None:
+def of_own_rows(
+    design: Floats, min_count: int, persons: NDArray[np.intp] | None = None, weights: Floats | None = None
+) -> Finding | None:
     """The whole review at one site. If no site has a finding, all their rows together have none."""
     found: Question | Finding | None = Question(**START)
     while isinstance(found, Question):
-        sums: dict[str, Any] = contribute(design, found, min_count)
-        found = advance(found, sums | {"rows": design.shape[1]}, min_count, 1)
+        sums: dict[str, Any] = contribute(design, found, min_count, persons=persons, weights=weights)
+        found = advance(found, sums | {"rows": design.shape[1] if persons is None else persons.max() + 1}, min_count, 1)
     return found
 
 

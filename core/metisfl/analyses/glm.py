@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses import newton
-from metisfl.analyses.built_in import MIN_SITES, Floats, named, symmetric, triangle
+from metisfl.analyses import newton, site_effects
+from metisfl.analyses.built_in import MIN_SITES, Floats, listed, named, symmetric, triangle
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
-from metisfl.analyses.regression import Regression
+from metisfl.analyses.regression import Regression, meat_of
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
-from metisfl.spec.analyses import AnalysisSpec, Errors, Family
+from metisfl.spec.analyses import AnalysisSpec, Errors, Family, Sites
 from metisfl.spec.table import TableSpec
 
 _BLOCK_ROWS = 4096
@@ -22,6 +22,9 @@ _BLOCK_ROWS = 4096
 
 _OVERDISPERSED = 1.5
 """Pearson's χ² for each degree of freedom. Standard errors are then a fifth too small."""
+
+_ROWS_PER_SITE = 20
+"""With n rows at each site, intercepts inflate the coefficients of a logistic model by about 1 / n."""
 
 _LABELS = {
     Family.BINOMIAL: ("Logistic regression", "Odds ratio"),
@@ -41,14 +44,17 @@ class _Prepared:
     saturated: float
     """The log-likelihood of a Poisson model that fits every row exactly."""
 
+    weights: Floats
+    persons: NDArray[np.intp] | None
+    informs: bool
+
 
 class Glm(Regression):
     """The sums' `likelihood` is minus half the deviance. A linear model's outcome is centred and scaled, too.
 
     Robust errors take one more sum, at the same coefficients, which also has the outer products of the rows' scores.
+    With site intercepts, a site solves for its own in each step, and sends the sums of the profile likelihood.
     """
-
-    has_intercept = True
 
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
         super().__init__(spec, table, masked)
@@ -56,7 +62,13 @@ class Glm(Regression):
         self.has_events = self.family is not Family.GAUSSIAN
         self.both_outcomes = self.family is Family.BINOMIAL
         self.is_count = self.family is Family.POISSON
-        self.is_robust = spec.errors is Errors.ROBUST
+        self.is_robust = self.errors is not Errors.MODEL
+        self.is_stratified = spec.sites is Sites.INTERCEPTS
+        self.has_intercept = not self.is_stratified
+
+    def has_diagnostics(self, question: Question) -> bool:
+        """The comparison with site intercepts."""
+        return self.has_intercept and super().has_diagnostics(question)
 
     def labels(self, totals: Arrays) -> dict[str, Any]:
         (method, ratio_name), is_binary = _LABELS[self.family], self.is_binary(totals)
@@ -64,10 +76,9 @@ class Glm(Regression):
             ratio_name = "Risk ratio"
         return {
             "type": "Glm",
-            "method": method + " with robust standard errors" * self.is_robust,
+            **self.method_fields(method + " adjusted for site" * self.is_stratified),
             "family": self.family.value,
             "outcome": self.spec.outcome,
-            "errors": (self.spec.errors or Errors.MODEL).value,
             "ratio_name": ratio_name,
             **self.event_values(self.spec.outcome if is_binary else None),
         }
@@ -99,7 +110,7 @@ class Glm(Regression):
 
     def begin(self, totals: Arrays) -> dict[str, Any]:
         beta, rows, events = np.zeros(len(self.terms)), int(totals["rows"]), int(totals["events"])
-        if self.family is Family.GAUSSIAN:
+        if self.family is Family.GAUSSIAN or self.is_stratified:
             return newton.start(beta)
         part, rest = totals["rate"] if self.family is Family.POISSON else (events, rows - events)
         beta[0] = math.log(part / rest)
@@ -111,38 +122,56 @@ class Glm(Regression):
             values, counts = np.unique(outcome[outcome > 0], return_counts=True)
             saturated = float(counts @ (values * np.log(values) - values - [math.lgamma(y + 1) for y in values]))
         exposure = self._exposure(rows)
-        return _Prepared(design, outcome, np.log(exposure), float(exposure.sum()), saturated)
+        if self.is_stratified:
+            # The site's own intercept comes first. Centring avoids differences of large numbers.
+            design = np.vstack(
+                [np.ones(len(outcome)), design - design.sum(axis=1, keepdims=True) / max(len(outcome), 1)]
+            )
+        further = self.weights(rows), self.persons(rows), self.informs(rows)
+        return _Prepared(design, outcome, np.log(exposure), float(exposure.sum()), saturated, *further)
 
     def derivatives(self, prepared: _Prepared, beta: Floats, question: Question) -> dict[str, ArrayLike]:
-        outcome, wants_meat = prepared.outcome, self.is_robust and "final" in question
+        outcome, design = prepared.outcome, prepared.design
         if self.family is Family.GAUSSIAN:
             centre, scale = question.checked("outcome", (2,))
             outcome = (outcome - centre) / scale
-        likelihood, pearson, score = 0.0, 0.0, np.zeros(len(beta))
-        information, meat = np.zeros((2, len(beta), len(beta)))
-        for start in range(0, len(outcome), _BLOCK_ROWS):
+        # With one outcome, the site's intercept is infinite, and all its residuals are 0.
+        count = len(outcome) if prepared.informs or self.has_intercept else 0
+        eta = beta @ design[self.is_stratified :] + prepared.offset
+        if self.is_stratified and count:
+            eta += self._own_intercept(eta, outcome, prepared.weights)
+        likelihood, pearson, residuals = 0.0, 0.0, np.zeros(len(outcome))
+        information = np.zeros((len(design), len(design)))
+        for start in range(0, count, _BLOCK_ROWS):
             block = slice(start, start + _BLOCK_ROWS)
-            x = prepared.design[:, block]
-            deviance, residuals, weights = self._at(beta @ x + prepared.offset[block], outcome[block])
-            likelihood -= deviance / 2
-            score += x @ residuals
-            information += _gram(x * np.sqrt(weights))
-            if wants_meat:
-                meat += _gram(x * residuals)
+            deviances, own, variances = self._at(eta[block], outcome[block])
+            weights = prepared.weights[block]
+            likelihood -= float(weights @ deviances) / 2
+            residuals[block] = weights * own
+            information += _gram(design[:, block] * np.sqrt(weights * variances))
             if self.family is Family.POISSON:
-                pearson += float(residuals @ (residuals / np.maximum(weights, 1e-30)))
-        sums: dict[str, ArrayLike] = {"likelihood": likelihood, "score": score, "information": triangle(information)}
+                pearson += float(own @ (own / np.maximum(variances, 1e-30)))
+        score = design @ residuals
+        sums = site_effects.pooling_sums(score, information) if self.has_diagnostics(question) else {}
+        if self.is_stratified:
+            score, information, means = site_effects.within_site(score, information)
+            design = design[1:] - means[:, None] if self.wants_meat(question) else design
+            sums["strata"] = int(len(outcome) > 0)
+        sums |= {"likelihood": likelihood, "score": score, "information": triangle(information)}
         if self.family is Family.POISSON:
             sums |= {"pearson": pearson, "saturated": prepared.saturated}
             if MIN_SITES in question:
                 sums["rate"] = np.array([outcome.sum(), prepared.exposure])
-        return sums | {"meat": triangle(meat)} if wants_meat else sums
+        if self.wants_meat(question):
+            sums["meat"] = triangle(meat_of(design * residuals, prepared.persons))
+        return sums
 
-    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> Question | RegressionResult:
-        if self.is_robust and "final" not in question:
-            return question.replace(final=1)
+    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> RegressionResult:
         rows, deviance = int(totals["rows"]), max(-2 * float(totals["likelihood"]), 0.0)
-        freedom, covariance = rows - int(fit.kept.sum()), fit.covariance
+        freedom = rows - int(fit.kept.sum()) - (int(totals["strata"]) if self.is_stratified else 0)
+        if freedom < 1:
+            return self.result(totals, [self.too_few_rows(rows - freedom + 1)])
+        covariance, of_sites = fit.covariance, self._site_problems(totals, fit, deviance / freedom, freedom)
         if self.is_robust:
             covariance = covariance @ symmetric(totals["meat"]) @ covariance
         elif self.family is Family.GAUSSIAN:
@@ -150,7 +179,7 @@ class Glm(Regression):
         centre, scale = map(float, question.get("outcome", (0.0, 1.0)))
         units, deviance = scale * self.units(question), deviance * scale**2
         beta = units @ fit.beta
-        beta[0] += centre
+        beta[0] += centre * self.has_intercept
         uses_t = self.family is Family.GAUSSIAN and not self.is_robust
         covariance = units @ covariance @ units.T
         terms, problems = self.fitted(question, totals, fit, beta, covariance, freedom if uses_t else None)
@@ -161,29 +190,53 @@ class Glm(Regression):
             event_sum, problems = None, [*problems, Problem(reason=ProblemReason.COUNTS_WITHHELD, message=message)]
         return self.result(
             totals,
-            [*problems, *self._overdispersion(totals, freedom)],
+            [*problems, *self._overdispersion(totals, freedom), *of_sites],
             terms=terms,
             event_sum=event_sum,
             exposure_sum=exposure_sum if self.spec.exposure else None,
-            deviance=deviance,
-            log_likelihood=self._log_likelihood(totals, deviance),
+            deviance=None if self.spec.weights else deviance,
+            log_likelihood=None if self.spec.weights else self._log_likelihood(totals, deviance),
             iterations=int(question["iteration"]),
         )
 
-    def _at(self, eta: Floats, y: Floats) -> tuple[float, Floats, Floats]:
-        """The deviance, and each row's residual and variance, at the linear predictor `eta`."""
+    def _own_intercept(self, eta: Floats, y: Floats, weights: Floats) -> float:
+        if self.family is Family.GAUSSIAN:
+            return float(weights @ (y - eta) / weights.sum())
+        if self.family is Family.POISSON:
+            return float(np.log(weights @ y / (weights @ np.exp(eta - eta.max()))) - eta.max())
+        return site_effects.logistic_intercept(eta, y, weights)
+
+    def _site_problems(self, totals: Arrays, fit: newton.Fit, mean_deviance: float, freedom: int) -> list[Problem]:
+        if self.is_stratified and self.both_outcomes and totals["rows"] < _ROWS_PER_SITE * totals["strata"]:
+            message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
+            return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
+        if "within_score" not in totals:
+            return []
+        dispersion = max(float(totals.get("pearson", 0)) / freedom, 1) if self.has_events else mean_deviance
+        if self.is_robust:  # Weights and clusters change the variance of a site's score by about this factor.
+            dispersion = float(totals["meat"][0] / totals["information"][0])
+        if not (names := self._names(site_effects.confounded(totals, fit, dispersion))):
+            return []
+        message = (
+            f"the sites' outcomes differ, and within the sites, the estimates of {listed(names)} would differ by more "
+            "than half a standard error; set sites to Intercepts to adjust for the site"
+        )
+        return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)]
+
+    def _at(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
+        """Each row's deviance, residual and variance, at the linear predictor `eta`."""
         if self.family is Family.GAUSSIAN:
             residuals = y - eta
-            return float(residuals @ residuals), residuals, np.ones(len(y))
+            return residuals * residuals, residuals, np.ones(len(y))
         if self.family is Family.POISSON:
             mean = np.exp(eta)
-            return 2 * float((y * (np.log(np.where(y > 0, y, 1)) - eta) - (y - mean)).sum()), y - mean, mean
+            return 2 * (y * (np.log(np.where(y > 0, y, 1)) - eta) - (y - mean)), y - mean, mean
         # In this form, probabilities near 0 and near 1 both keep their digits.
         sign = 2 * y - 1
         margin, odds = sign * eta, np.exp(-np.abs(eta))
         larger = 1 / (1 + odds)
         smaller = odds * larger
-        deviance = 2 * float(np.log1p(odds).sum() - np.minimum(margin, 0).sum())
+        deviance = 2 * (np.log1p(odds) - np.minimum(margin, 0))
         return deviance, sign * np.where(margin > 0, smaller, larger), smaller * larger
 
     def _exposure(self, rows: Rows) -> Floats:

@@ -66,7 +66,7 @@ class KaplanMeier(BuiltIn):
 
     def step(self, question: Question, totals: Arrays) -> SurvivalResult:
         counts = totals["counts"]
-        sizes, events = counts.sum(axis=(1, 2)), counts[:, 1].sum(axis=1)
+        sizes, events = self.judged_counts(totals)
         few = np.broadcast_to(self.of_few_sites(question, totals, "groups"), (2, len(sizes)))
         # A group with few rows or events has no curve anyway, and a problem of its own.
         withheld = (few[0] & ~self.small(sizes)) | (few[1] & ~self.small(events))
@@ -76,12 +76,14 @@ class KaplanMeier(BuiltIn):
         stride, is_rounded = self._stride(counts[has_curve]), bool(totals["rounds"])
         chosen = self._chosen_cells(counts[has_curve], stride)
         curves = [
-            Estimate(each, self.edges, stride, chosen, self.table.min_count).curve(name, is_rounded=is_rounded)
+            self.estimate(totals, group, stride, chosen).curve(name, is_rounded=is_rounded)
             if is_shown
             else Curve(name=name, **withheld_median())
             if is_withheld or each.any()
             else Curve(name=name, rows=0, events=0)
-            for name, each, is_shown, is_withheld in zip(self.groups, counts, has_curve, withheld, strict=True)
+            for group, (name, each, is_shown, is_withheld) in enumerate(
+                zip(self.groups, counts, has_curve, withheld, strict=True)
+            )
         ]
         problems = [*self._problems(sizes, events, curves), *self._coarseness(totals)]
         if names := [self.groups[index] for index in np.flatnonzero(withheld)]:
@@ -90,7 +92,7 @@ class KaplanMeier(BuiltIn):
         elif may_test and not may_stratify:
             problems.append(self.few_sites(question, "no stratified test", "one of the groups beside another one"))
         # The total would show the size of a group that is left out.
-        rows = None if (self.small(sizes) | withheld).any() else int(sizes.sum())
+        rows = None if (self.small(sizes) | withheld).any() else int(counts.sum())
         return SurvivalResult(
             **self.summary(rows, totals, problems),
             time=named(self.spec.time),
@@ -100,11 +102,22 @@ class KaplanMeier(BuiltIn):
             times=self.edges[chosen].tolist(),
             median_step=float(stride * self.spec.step_of_time) if stride > 1 or is_rounded else 0.0,
             curves=curves,
-            log_rank=_test(*_log_rank_sums(counts)) if may_test else None,
+            log_rank=_test(*self.log_rank_sums(totals)) if may_test else None,
             stratified_log_rank=_test(totals["excess"], symmetric(totals["variance"])) if may_stratify else None,
         )
 
+    def judged_counts(self, totals: Arrays) -> tuple[Counts, Counts]:
+        """The rows and the events of each group, as minCount counts them."""
+        return totals["counts"].sum(axis=(1, 2)), totals["counts"][:, 1].sum(axis=1)
+
+    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
+        return Estimate(totals["counts"][group], self.edges, stride, chosen, self.table.min_count)
+
+    def log_rank_sums(self, totals: Arrays) -> tuple[Floats, Floats]:
+        return _log_rank_sums(totals["counts"])
+
     def _problems(self, sizes: Counts, events: Counts, curves: list[Curve]) -> Iterator[Problem]:
+        effective = "effective " if self.spec.weights else ""
         if not sizes.any():
             yield self.too_few_rows()
         elif not events.any():
@@ -114,7 +127,9 @@ class KaplanMeier(BuiltIn):
             (ProblemReason.TOO_FEW_EVENTS, "events", self.small(events) & ~self.small(sizes)),
         ):
             if names := [self.groups[index] for index in np.flatnonzero(is_small)]:
-                message = f"no curve for {listed(names)}, and no test: fewer than {self.table.min_count} {what}"
+                message = (
+                    f"no curve for {listed(names)}, and no test: fewer than {self.table.min_count} {effective}{what}"
+                )
                 yield Problem(reason=reason, message=message, terms=names)
         limit = self.table.min_count
         if names := [

@@ -56,6 +56,13 @@ def relations(fit: Fit, information: Floats) -> Floats:
     return np.where(np.abs(lines) > NEGLIGIBLE, lines, 0.0)
 
 
+def without_first(count: int, fit: Fit, information: Floats) -> tuple[Fit, Floats]:
+    """The fit and the profile information of the other coefficients. `fit.unbounded` is only of these already."""
+    mixed, rest = information[:count, count:], slice(count, None)
+    profile = information[rest, rest] - mixed.T @ np.linalg.solve(information[:count, :count], mixed)
+    return Fit(fit.beta[rest], fit.covariance[rest, rest], fit.kept[rest], fit.unbounded), profile
+
+
 def start(beta: Floats) -> dict[str, Any]:
     """The arrays of the first question."""
     return {"beta": beta, "iteration": 1}
@@ -72,14 +79,14 @@ def advance(question: Question, totals: Arrays, units: Floats, floor: float = 0.
     information = symmetric(totals["information"])
     kept = question["kept"].astype(np.bool_) if "kept" in question else estimable(information, floor)
     is_worse = totals["overflow"] or likelihood < before - 1e-9 * (1 + abs(before))
-    covariance = None if is_worse else _inverse(information, kept)
+    covariance = None if is_worse else inverse(information, kept)
     if covariance is None:
         if iteration >= MAX_ITERATIONS or "last" not in question:
             return None
         return question.replace(beta=(beta + question["last"]) / 2, iteration=iteration + 1)
     step = covariance @ totals["score"]
     gain, variances = float(step @ totals["score"]), ((units @ covariance) * units).sum(axis=1)
-    unbounded = np.zeros(len(beta), np.bool_)
+    unbounded = np.zeros(len(units), np.bool_)
     if question.get("gain", np.inf) < _FLAT:
         unbounded = variances > _GROWTH * question["variances"]
     if gain < _CONVERGED or unbounded.any():
@@ -90,7 +97,7 @@ def advance(question: Question, totals: Arrays, units: Floats, floor: float = 0.
     return question.replace(beta=beta + step, iteration=iteration + 1, **state)
 
 
-def _inverse(information: Floats, kept: NDArray[np.bool_]) -> Floats | None:
+def inverse(information: Floats, kept: NDArray[np.bool_]) -> Floats | None:
     """None unless the kept part is positive definite."""
     part, covariance = np.ix_(kept, kept), np.zeros_like(information)
     try:

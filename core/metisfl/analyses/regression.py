@@ -2,15 +2,18 @@
 
 The first sum has counts and moments. They decide whether the model may be fitted, and give each term a centre and a
 scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further sum has the
-likelihood, the score and the information at the question's coefficients.
+likelihood, the score and the information at the question's coefficients. A `final` sum at the estimate adds what
+robust errors and diagnostics need, and the sums of `heterogeneity` follow it.
 """
 
 from __future__ import annotations
 
+import copy
 import math
 import zlib
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property
 from itertools import compress
 from typing import Any
@@ -18,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses import design_review, newton
+from metisfl.analyses import design_review, heterogeneity, newton
 from metisfl.analyses.built_in import (
     CODES,
     MIN_SITES,
@@ -27,6 +30,7 @@ from metisfl.analyses.built_in import (
     Floats,
     code_counts,
     counts_sites,
+    effective_rows,
     listed,
     named,
     power_sums,
@@ -34,12 +38,14 @@ from metisfl.analyses.built_in import (
     rough_scale,
     symmetric,
 )
+from metisfl.analyses.design import Design
 from metisfl.analyses.distributions import critical_value, two_sided_p
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.value_counts import ValueCounts
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult, Term
 from metisfl.disclosure.counts import is_small
 from metisfl.disclosure.sites import varies
+from metisfl.spec.analyses import Errors
 from metisfl.spec.table import ColumnSpec
 
 _ROWS_PER_TERM = 3
@@ -47,6 +53,12 @@ _ROWS_PER_TERM = 3
 
 _EVENTS_PER_TERM = 10
 """The usual rule of thumb, below which estimates tend to be too large."""
+
+_FEWEST_CLUSTERS = 30
+"""With fewer persons, clustered errors tend to be too small."""
+
+_MOST_DIAGNOSED = 80
+"""With more terms, the sums of diagnostics would not fit into an answer."""
 
 _LARGEST_SUM = 1e60
 
@@ -58,6 +70,12 @@ class Regression(BuiltIn):
     """A model with one coefficient for each number, and for each value of a category except the first."""
 
     has_intercept: bool
+    is_stratified: bool = False
+    """Only the rows of one site are compared with each other."""
+
+    hidden_coefficients: int = 0
+    """So many coefficients of a question precede those of the terms, and are not part of the result."""
+
     has_events: bool = True
     """The outcome is an event or a number of events."""
 
@@ -88,7 +106,7 @@ class Regression(BuiltIn):
         """The arrays of the second question, from the first total: `newton.start`, and others."""
 
     @abstractmethod
-    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> Question | RegressionResult: ...
+    def conclude(self, question: Question, totals: Arrays, fit: newton.Fit) -> RegressionResult: ...
 
     @abstractmethod
     def labels(self, totals: Arrays) -> dict[str, Any]:
@@ -99,48 +117,88 @@ class Regression(BuiltIn):
         return self.columns
 
     @cached_property
+    def design(self) -> Design:
+        return Design(self.spec.terms or (), self.declared)
+
+    @cached_property
     def terms(self) -> list[Term]:
         """Without estimates."""
-        terms = [Term(name="Intercept")] * self.has_intercept
-        for column in self.variables:
-            if column.values is None:
-                terms.append(Term(name=column.name, column=column.name))
-            else:
-                reference, *others = column.values
-                terms += [
-                    Term(name=f"{column.name}={value}", column=column.name, value=value, reference=reference)
-                    for value in others
-                ]
-        return terms
+        return [Term(name="Intercept")] * self.has_intercept + self.design.terms
+
+    @property
+    def errors(self) -> Errors:
+        return self.spec.errors or (Errors.ROBUST if self.spec.weights else Errors.MODEL)
+
+    def method_fields(self, method: str) -> dict[str, str]:
+        errors = {Errors.ROBUST: " with robust standard errors", Errors.CLUSTERED: " with errors clustered by person"}
+        return {"method": method + errors.get(self.errors, ""), "errors": self.errors.value}
+
+    def wants_meat(self, question: Question) -> bool:
+        return self.errors is not Errors.MODEL and "final" in question
+
+    def has_diagnostics(self, question: Question) -> bool:
+        """Whether an answer has their sums, which sites of release 0.3.0 do not know."""
+        return "final" in question and MIN_SITES in question and len(self.design.terms) <= _MOST_DIAGNOSED
+
+    def informs(self, rows: Rows) -> bool:
+        """Whether the site adds to the sums of a stratified model."""
+        outcome = self.outcome(rows)
+        return bool(outcome.any() and not (self.both_outcomes and outcome.all()) if self.has_events else len(outcome))
+
+    def persons(self, rows: Rows) -> NDArray[np.intp] | None:
+        """With clustered errors, the person of each used row, from 0."""
+        if self.errors is not Errors.CLUSTERED:
+            return None
+        if "persons" not in rows.cache:
+            names = np.arange(len(rows)) if rows.persons is None else rows.persons
+            rows.cache["persons"] = np.unique(names[self.used(rows)], return_inverse=True)[1]
+        return np.asarray(rows.cache["persons"], np.intp)
+
+    def count_persons(self, rows: Rows, chosen: NDArray[np.bool_]) -> int:
+        """Those who have one of the `chosen` used rows."""
+        persons = self.persons(rows)
+        return int(np.count_nonzero(chosen) if persons is None else len(np.unique(persons[chosen])))
 
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
         if self.masked or min_count == 1:
             return
         own = {name: np.asarray(value) for name, value in (self._counts(rows) | self.describe(rows)).items()}
-        refuse_small(own["rows"], _ROWS_PER_TERM * len(self.terms), f"usable rows ({_ROWS_PER_TERM} for each term)")
-        refuse_small(self._outcome_groups(own), min_count, "rows with one of the outcomes")
+        size, needed = own.get("persons", own["rows"]), _ROWS_PER_TERM * len(self.terms)
+        refuse_small(size, needed, f"usable {self._units} ({_ROWS_PER_TERM} for each term)")
+        refuse_small(self._judged_outcomes(own), min_count, f"{self._units} with one of the outcomes")
         if rare := list(self._rare(own, min_count)):
-            refuse_small(1, min_count, f"rows with a value of {listed(rare, 'or')}")
+            refuse_small(1, min_count, f"{self._units} with a value of {listed(rare, 'or')}")
         if own["rows"]:
             question = Question(**self._scaling(own), **self._outcome_scaling(own))
-            if finding := design_review.of_own_rows(self._reviewed(rows, question), min_count):
-                refuse_small(1, min_count, f"rows that make up {self._combination(finding, question)[0]}")
+            design = self._reviewed(rows, question)
+            if finding := design_review.of_own_rows(design, min_count, self.persons(rows), rows.weights):
+                refuse_small(1, min_count, f"{self._units} that make up {self._combination(finding, question)[0]}")
 
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         if "beta" not in question:
-            events, outcome = self._counts(rows)["events"], self.outcome(rows)
-            outcomes = self._outcome_groups({"events": np.asarray(events), "rows": np.asarray(len(outcome))})
-            return self._counts(rows) | self.describe(rows) | presence(question, outcomes=np.array(outcomes))
+            return self._counts(rows) | self.describe(rows) | self.survey(rows, question)
         if "review" in question:
             return self._counts(rows) | self._review_sums(rows, question)
-        beta = question.checked("beta", (len(self.terms),)).astype(np.float64)
+        sums = self.contribute_to_fit(rows, question)
+        if self.spec.heterogeneity and "heterogeneity" in question:
+            sums |= heterogeneity.contribute(self._own_estimates(rows), question)
+            sums["sites_with_rows"] = self.used(rows).any()
+        return sums
+
+    def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        """The parts of the first sum that count sites."""
+        outcomes = self._outcome_groups({name: np.asarray(each) for name, each in self._counts(rows).items()})
+        return presence(question, outcomes=np.array(outcomes) * (not self.is_stratified or self.informs(rows)))
+
+    def contribute_to_fit(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
+        beta = question.checked("beta", (self.hidden_coefficients + len(self.terms),)).astype(np.float64)
         with np.errstate(all="ignore"):
             sums = self.derivatives(self._prepared(rows, question), beta, question)
         # A site that dropped out would reveal its sums, as the difference of two totals.
         overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
         if overflow:
-            sums = {name: np.zeros(np.shape(each)) for name, each in sums.items()}
+            sums = {name: np.zeros_like(each) for name, each in sums.items()}
         return self._counts(rows) | self._counts_by_value(rows, question) | sums | {"overflow": int(overflow)}
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
@@ -154,11 +212,30 @@ class Regression(BuiltIn):
             (column, values), outcome = columns[0], self.outcome(rows)
             sums["cross_table"] = np.array([_levels(column, values[chosen]) for chosen in (outcome == 0, outcome != 0)])
             sums["ones"] = np.count_nonzero(outcome == 1)
+        return sums | self._further_description(rows)
+
+    def _further_description(self, rows: Rows) -> dict[str, ArrayLike]:
+        """For interactions, splines, persons and weights. Other models keep the answers of release 0.3.0."""
+        sums, outcome, persons = dict[str, ArrayLike](), self.outcome(rows), self.persons(rows)
+        if lines := list(map(power_sums, self.design.lines(lambda name: self.values(rows, name), only_compound=True))):
+            sums["compound_moments"] = np.array(lines)
+        cells = list(self.design.cells(lambda name: self.values(rows, name)))
+        if persons is not None:
+            categories = (each for each in self.variables if each.values)
+            cells += [
+                (each.name, self.values(rows, each.name).astype(np.intp), len(each.values or ())) for each in categories
+            ]
+        for name, cell, count in cells:
+            distinct = cell if persons is None else np.unique(persons * count + cell) % count
+            sums[f"cells of {name}"] = np.bincount(distinct, minlength=count)
+        if rows.weights is not None:
+            groups = [outcome != 0] * self.has_events + [outcome == 0] * self.both_outcomes
+            sums["outcome_weights"] = np.array([power_sums(rows.weights[each]) for each in groups]).reshape(-1, 2).T
         return sums
 
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         if "beta" not in question:
-            if (problem := self._obstacle(totals)) is not None:
+            if (problem := self.obstacle(question, totals)) is not None:
                 return self.result(totals, [problem])
             if self.of_few_sites(question, totals, "outcomes").any():
                 problem = self.few_sites(question, "no model was fitted", f"rows {self._with_event}")
@@ -170,8 +247,9 @@ class Regression(BuiltIn):
             )
         if "review" in question:
             return self._review(question, totals)
-        floor = 0.0 if self.has_intercept else 1e-3 * float(totals["events"])
-        following = newton.advance(question, totals, self.units(question), floor)
+        floor = 1e-3 * float(totals["events" if self.has_events else "rows"]) * self.is_stratified
+        units = np.pad(self.units(question), ((0, 0), (self.hidden_coefficients, 0)))
+        following = newton.advance(question, totals, units, floor)
         if following is None:
             message = (
                 f"the fit has not converged after {question['iteration']} iterations; a term may predict the outcome "
@@ -179,7 +257,30 @@ class Regression(BuiltIn):
             )
             problem = Problem(reason=ProblemReason.NO_CONVERGENCE, message=message)
             return self.result(totals, [problem], iterations=int(question["iteration"]))
-        return following if isinstance(following, Question) else self.conclude(question, totals, following)
+        if isinstance(following, Question):
+            return following
+        final = question.replace(final=1)
+        if "final" not in question and (self.wants_meat(final) or self.has_diagnostics(final)):
+            return final
+        result = self.conclude(question, totals, following)
+        return heterogeneity.advance(question, totals, result) if self.spec.heterogeneity else result
+
+    def _own_estimates(self, rows: Rows) -> Floats:
+        """The estimates and errors of this site alone, without the intercept, as `heterogeneity.contribute` needs them.
+        The site runs the whole analysis, so it has none that the rules on persons would withhold."""
+        if "own_estimates" not in rows.cache:
+            alone, own = copy.copy(self), replace(rows, cache={})
+            alone.spec, alone.masked = self.spec.model_copy(update={"heterogeneity": None}), True
+            found: Question | RegressionResult = Question(**{MIN_SITES: 1})
+            while isinstance(found, Question):
+                sums = alone.contribute(own, found)
+                found = alone.step(found, {name: np.asarray(each) for name, each in sums.items()})
+            # Beside a collinear interaction or part of a spline, the other terms estimate something else.
+            is_changed = any(term.entry and term.estimate is None for term in found.terms)
+            terms = self.terms if is_changed or not found.terms else found.terms
+            pairs = [(term.estimate, term.standard_error) for term in terms[self.has_intercept :]]
+            rows.cache["own_estimates"] = np.array(pairs, np.float64).T
+        return np.asarray(rows.cache["own_estimates"])
 
     def units(self, question: Question) -> Floats:
         """The matrix that turns coefficients of the scaled terms into those of the terms."""
@@ -220,7 +321,9 @@ class Regression(BuiltIn):
 
     def _shows_rows_with_event(self, totals: Arrays) -> bool:
         rows, events = int(totals["rows"]), int(totals["events"])
-        return self.has_events and not self.small([rows, events, rows - events]).any()
+        return (
+            self.has_events and not self.small([rows, events, rows - events, *totals.get("outcome_persons", ())]).any()
+        )
 
     def _collinear(
         self, question: Question, totals: Arrays, fit: newton.Fit
@@ -231,36 +334,47 @@ class Regression(BuiltIn):
         would become part of its reference, and the related terms would estimate something else than their names say.
         """
         relations = newton.relations(fit, symmetric(totals["information"]))
-        related, columns = relations != 0, [term.column for term in self.terms]
+        related, columns = relations != 0, [term.column or term.entry for term in self.terms]
         if self.has_intercept:
             related[:, 0] = np.abs(relations @ self.units(question)[0]) > newton.NEGLIGIBLE
         remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
         unknown = ~fit.kept | related[[column in remaining for column in columns]].any(axis=0)
         if not (names := self._names(unknown)):
             return unknown, []
-        within = "" if self.has_intercept else " within each site"
+        within = " within each site" * self.is_stratified
         message = f"no estimate for {listed(names)}: constant{within}, or a combination of other terms"
         if others := [name for name in self._names(related.any(axis=0) & ~unknown) if name != "Intercept"]:
             message += f"; the estimates of {listed(others)} include the effect of what is left out"
         return unknown, [Problem(reason=ProblemReason.COLLINEAR, message=message, terms=names)]
+
+    @cached_property
+    def _counted(self) -> list[ColumnSpec]:
+        """The columns whose values can have counts. With several rows for a person, counts of rows could show a few
+        persons. The coefficients of an interaction would turn them into the counts of its cells."""
+        return [] if self.errors is Errors.CLUSTERED or self.design.interactions else self.design.plain
 
     def _counts_by_value(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """Sites of release 0.3.0 do not send these."""
         if MIN_SITES not in question:
             return {}
         if "by_value" not in rows.cache:
+            outcome, counts = self.outcome(rows), ValueCounts(self._counted)
             scaled = dict(zip((term.column for term in self.terms), self._design(rows, question), strict=True))
-            values = [scaled[each.name] if each.is_number else self.values(rows, each.name) for each in self.variables]
-            outcome, counts = self.outcome(rows), ValueCounts(self.variables)
-            sums = counts.contribute(values, outcome, self.table.min_count, is_count=self.is_count)
-            rows.cache["by_value"] = sums | {"other_outcomes": np.count_nonzero((outcome != 0) & (outcome != 1))}
+            values = [scaled[each.name] if each.is_number else self.values(rows, each.name) for each in self._counted]
+            sums = counts.contribute(values, outcome, self.table.min_count, is_count=self.is_count) if values else {}
+            rows.cache["by_value"] = sums | {
+                "other_outcomes": self.count_persons(rows, (outcome != 0) & (outcome != 1))
+            }
         found = rows.cache["by_value"]
-        return {**found, **presence(question, by_value=found["by_value"], other_outcomes=found["other_outcomes"])}
+        return {
+            **found,
+            **presence(question, **{name: found[name] for name in ("by_value", "other_outcomes") if name in found}),
+        }
 
     def _with_counts(self, terms: list[Term], question: Question, totals: Arrays) -> tuple[list[Term], list[Problem]]:
         if "by_value" not in totals:
             return terms, []
-        counts, min_count = ValueCounts(self.variables), self.table.min_count
+        counts, min_count = ValueCounts(self._counted), self.table.min_count
         few = self.of_few_sites(question, totals, "by_value")
         with_events, is_binary = self.shows_events(question, totals), self.is_binary(totals)
         # A linear model of 0 and 1 tells events, too. The sum of a true count does not tell the rows without one.
@@ -269,7 +383,7 @@ class Regression(BuiltIn):
         counted = dict(counts.counted(totals, with_events=with_events))
         fields = {
             (column.name, value): counted[column.name].fields(index)
-            for column in self.variables
+            for column in self._counted
             if column.name not in withheld
             for index, value in enumerate(column.values or ())
         }
@@ -297,10 +411,17 @@ class Regression(BuiltIn):
                 "be too large, and intervals too narrow"
             )
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
+        if totals.get("persons", _FEWEST_CLUSTERS) < _FEWEST_CLUSTERS:
+            message = f"with fewer than {_FEWEST_CLUSTERS} persons, clustered errors tend to be too small"
+            yield Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)
 
     def result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> RegressionResult:
         events = int(totals["events"]) if self._shows_rows_with_event(totals) else None
         summary = self.summary(int(totals["rows"]), totals, problems)
+        if "persons" in totals:
+            fields["persons"] = self.shown(totals["persons"])
+            if fields["persons"] is None:
+                summary["rows"] = events = None
         return RegressionResult(**self.labels(totals), **summary, **fields, events=events)
 
     def _counts(self, rows: Rows) -> dict[str, ArrayLike]:
@@ -309,6 +430,12 @@ class Regression(BuiltIn):
             outcome = self.outcome(rows)
             events = np.count_nonzero(outcome) if self.has_events else 0
             rows.cache["counts"] = {"rows": len(outcome), "left_out": self.left_out(rows), "events": events}
+            if self.errors is Errors.CLUSTERED:
+                rows.cache["counts"] |= {
+                    "persons": self.count_persons(rows, np.ones(len(outcome), np.bool_)),
+                    "outcome_persons": [self.count_persons(rows, each) for each in (outcome != 0, outcome == 0)],
+                    "left_out_persons": 0 if rows.persons is None else len(np.unique(rows.persons[~self.used(rows)])),
+                }
         return dict(rows.cache["counts"])
 
     def _prepared(self, rows: Rows, question: Question) -> Any:
@@ -321,11 +448,8 @@ class Regression(BuiltIn):
         shape = (len(self.terms),)
         centre, scale = question.checked("centre", shape), question.checked("scale", shape, low=1e-100)
         design = np.ones((len(self.terms), self.used(rows).sum()))
-        lines = iter(design[self.has_intercept :])
-        for column in self.variables:
-            values = self.values(rows, column.name)
-            for index in range(1, len(column.values or "01")):
-                next(lines)[:] = values if column.is_number else values == index
+        for index, line in enumerate(self.design.lines(lambda name: self.values(rows, name)), self.has_intercept):
+            design[index] = line
         design -= centre[:, None]
         design /= scale[:, None]
         return design
@@ -336,37 +460,47 @@ class Regression(BuiltIn):
         return np.vstack([np.ones(terms.shape[1]), terms, *self.summed(rows, question).values()])
 
     def _review_sums(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
-        design, is_stratified = self._reviewed(rows, question), not self.has_intercept
-        sums = self._cell_counts(design[: self._width], self.outcome(rows)) if "basis" not in question else {}
+        design, persons = self._reviewed(rows, question), self.persons(rows)
+        sums = self._cell_counts(design[: self._width], self.outcome(rows), persons) if "basis" not in question else {}
         if summed := self.summed(rows, question):
             sums |= presence(question, varies=list(map(varies, summed.values())))
         return sums | design_review.contribute(
-            design, question, self.table.min_count, stratified=is_stratified, has_events=bool(self.outcome(rows).any())
+            design,
+            question,
+            self.table.min_count,
+            stratified=self.is_stratified,
+            has_events=self.informs(rows),
+            persons=persons,
+            weights=rows.weights,
         )
 
-    def _cell_counts(self, design: Floats, outcome: Floats) -> dict[str, ArrayLike]:
+    def _cell_counts(self, design: Floats, outcome: Floats, persons: NDArray[np.intp] | None) -> dict[str, ArrayLike]:
         """The rows without and with an event in each cell, unless the site alone has more cells than a saturated model.
         These counts then follow from the sums of the fit anyway."""
-        counts, left = np.zeros((2, _CELLS), np.int64), np.arange(len(outcome))
+        (counts, distinct), left = np.zeros((2, 2, _CELLS), np.int64), np.arange(len(outcome))
         for _ in range(len(design)):
             if len(left):
                 cell, equal = design[:, left[0]] + 0.0, left  # The addition removes negative zeros.
                 for line, value in zip(design[1:], cell[1:], strict=True):
                     equal = equal[line[equal] == value]
-                counts[:, zlib.crc32(cell.tobytes()) % _CELLS] += np.bincount(outcome[equal] != 0, minlength=2)
+                at, has_event = zlib.crc32(cell.tobytes()) % _CELLS, outcome[equal] != 0
+                counts[:, at] += np.bincount(has_event, minlength=2)
+                if persons is not None:
+                    distinct[:, at] += np.bincount(np.unique(2 * persons[equal] + has_event) % 2, minlength=2)
                 left = np.delete(left, left.searchsorted(equal))
-        return {"cell_counts": counts * (not len(left)), "ones": np.count_nonzero(outcome == 1)}
+        sums: dict[str, ArrayLike] = {"cell_counts": counts * (not len(left)), "ones": np.count_nonzero(outcome == 1)}
+        return sums if persons is None else sums | {"cell_persons": distinct * (not len(left))}
 
     def _review(self, question: Question, totals: Arrays) -> Question | RegressionResult:
         found = None
         if self.masked:  # Otherwise, each site has reviewed its own rows in `check`.
             found = design_review.advance(
-                question, totals, self.table.min_count, int(question[MIN_SITES]), stratified=not self.has_intercept
+                question, totals, self.table.min_count, int(question[MIN_SITES]), stratified=self.is_stratified
             )
         if "cell_counts" in totals and (problem := self._small_cell(totals)) is not None:
             return self.result(totals, [problem])
         if found is None:
-            summed = list(self.summed(Rows.empty(self.columns), question))
+            summed = self._summed_names(question)
             if summed and (names := list(compress(summed, self.of_few_sites(question, totals, "varies").flat))):
                 what = f"varying values of {listed(names)}"
                 return self.result(totals, [self.few_sites(question, "no model was fitted", what, names)])
@@ -379,7 +513,7 @@ class Regression(BuiltIn):
                 totals, [self.few_sites(question, "no model was fitted", f"some values of {what}", names)]
             )
         message = (
-            f"fewer than {self.table.min_count} rows make up nearly all of {what}, so no model was fitted: it would "
+            f"fewer than {self.table.min_count} {self._units} make up nearly all of {what}, so no model was fitted: it would "
             "show their values; merge rare values or cells, correct or transform extreme values, or leave out a column"
         )
         return self.result(totals, [Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)])
@@ -399,12 +533,14 @@ class Regression(BuiltIn):
         )
         return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 
+    def _summed_names(self, question: Question) -> list[str]:
+        return list(self.summed(Rows.empty([*self.columns, *self.also_required]), question))
+
     def _combination(self, finding: design_review.Finding, question: Question) -> tuple[str, list[str]]:
         """In words, and the names of its columns."""
-        others = self.summed(Rows.empty(self.columns), question)
-        columns = [None, *(term.column for term in self.terms[self.has_intercept :]), *others]
-        chosen = (name for name, is_part in zip(columns, finding.columns, strict=True) if is_part and name)
-        names = list(dict.fromkeys(chosen))
+        others = self._summed_names(question)
+        columns = [[], *map(self.design.columns_of, self.design.terms), *([name] for name in others)]
+        names = list(dict.fromkeys(name for some in compress(columns, finding.columns) for name in some))
         return ("a combination of " if len(names) > 1 else "") + listed(names), names
 
     @property
@@ -416,11 +552,10 @@ class Regression(BuiltIn):
         return {} if self.has_events else {"outcome": rough_scale(int(totals["rows"]), totals["moments"][-1])}
 
     def _scaling(self, totals: Arrays) -> dict[str, Floats]:
-        moments = iter(totals["moments"])
-        pairs = [
-            rough_scale(int(totals["rows"]), next(moments)) if term.column and term.value is None else (0.0, 1.0)
-            for term in self.terms
-        ]
+        numbers = (each.name for each in self._described if each.is_number)
+        moments, compound = dict(zip(numbers, totals["moments"], strict=True)), iter(totals.get("compound_moments", ()))
+        sums = [next(compound) if term.entry else moments.get(term.column or "") for term in self.terms]
+        pairs = [(0.0, 1.0) if each is None else rough_scale(int(totals["rows"]), each) for each in sums]
         return dict(zip(("centre", "scale"), np.array(pairs).T, strict=True))
 
     @property
@@ -436,23 +571,38 @@ class Regression(BuiltIn):
         events = int(totals["events"])
         return [events] * self.has_events + [int(totals["rows"]) - events] * self.both_outcomes
 
-    def _obstacle(self, totals: Arrays) -> Problem | None:
+    def _judged_outcomes(self, totals: Arrays) -> list[int]:
+        """`_outcome_groups`, and the persons and the effective rows of these groups."""
+        groups = self._outcome_groups(totals)
+        effective = effective_rows(totals["outcome_weights"]) if "outcome_weights" in totals else ()
+        return [*groups, *totals.get("outcome_persons", ())[: len(groups)], *effective]
+
+    @property
+    def _units(self) -> str:
+        """What minCount counts."""
+        return "persons" if self.errors is Errors.CLUSTERED else "rows"
+
+    def obstacle(self, question: Question, totals: Arrays) -> Problem | None:
         """Why no model may be fitted. Withholding single terms would not do, because sites see all coefficients."""
         min_count = self.table.min_count
         needed = len(self.terms) + 1 if min_count == 1 else _ROWS_PER_TERM * len(self.terms)
         if totals["rows"] < max(needed, min_count):
             return self.too_few_rows(needed)
-        if min(self._outcome_groups(totals), default=min_count) < min_count:
+        if totals.get("persons", totals["rows"]) < (needed := max(needed, min_count)):
+            message = f"fewer than {needed} persons can be used, so there is no result"
+            return Problem(reason=ProblemReason.TOO_FEW_ROWS, message=message)
+        if min(self._judged_outcomes(totals), default=min_count) < min_count:
             count = "no" if min_count == 1 else f"fewer than {min_count}"
-            message = f"there are {count} rows {self._with_event}, so no model was fitted"
+            units = "effective " * ("outcome_weights" in totals) + self._units
+            message = f"there are {count} {units} {self._with_event}, so no model was fitted"
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
         if names := list(self._rare(totals, min_count)):
             message = (
-                f"fewer than {min_count} rows have one of the values of {listed(names)}, so no model was fitted; "
+                f"fewer than {min_count} {self._units} have one of the values of {listed(names)}, so no model was fitted; "
                 "merge rare values, or leave out the column"
             )
             return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
-        if names := [each.name for each, counts in self._counts_of_levels(totals) if each.values and not counts[0]]:
+        if names := [each.name for each, counts in self.counts_of_levels(totals) if each.values and not counts[0]]:
             message = (
                 f"no usable row has the first value of {listed(names)}, which is the reference, so no model was "
                 "fitted; declare another value first"
@@ -476,21 +626,33 @@ class Regression(BuiltIn):
 
     def _shows_small_count(self, cross_table: Counts, totals: Arrays) -> bool:
         others, events = cross_table
-        is_share = self.has_intercept and self.spec.exposure is None and totals["ones"] == events.sum()
+        is_share = self.spec.outcome is not None and self.spec.exposure is None and totals["ones"] == events.sum()
+        others, events = totals.get("cell_persons", cross_table)
         return bool(self.small([events * (self.has_events or is_share), others * is_share]).any())
 
     def _rare(self, totals: Arrays, min_count: int) -> Iterator[str]:
-        """Categories with a rare value, and numbers in which all but a few rows have the same code."""
-        for column, counts in self._counts_of_levels(totals):
-            if is_small(totals["rows"] - counts if column.is_number else counts, min_count).any():
+        """Categories with a rare value, and numbers in which all but a few rows have the same code. Also
+        interactions with a rare cell."""
+        cells = (name.removeprefix("cells of ") for name in totals if name.startswith("cells of "))
+        yield from (found := [name for name in cells if is_small(totals[f"cells of {name}"], min_count).any()])
+        for column, counts in self.counts_of_levels(totals):
+            is_rare = is_small(totals["rows"] - counts if column.is_number else counts, min_count).any()
+            if is_rare and column.name not in found:
                 yield column.name
 
-    def _counts_of_levels(self, totals: Arrays) -> Iterator[tuple[ColumnSpec, Counts]]:
+    def counts_of_levels(self, totals: Arrays) -> Iterator[tuple[ColumnSpec, Counts]]:
         ends = np.cumsum([len(column.values or CODES) for column in self._described])
         return zip(self._described, np.split(totals["levels"], ends[:-1]), strict=True)
 
     def _names(self, chosen: NDArray[np.bool_]) -> list[str]:
         return [term.name for term, is_chosen in zip(self.terms, chosen, strict=True) if is_chosen]
+
+
+def meat_of(scores: Floats, persons: NDArray[np.intp] | None) -> Floats:
+    """The middle of the sandwich estimator. `scores`: shape (coefficients, rows). Those of a person are added first."""
+    if persons is not None:
+        scores = np.array([np.bincount(persons, line) for line in scores], np.float64)
+    return scores @ scores.T
 
 
 def _levels(column: ColumnSpec, values: Floats) -> Counts:

@@ -51,6 +51,23 @@ class ProblemReason(StrEnum):
     """The values of a column lie on such different scales that the bins of trees or quartiles merge many of them."""
     COUNTS_WITHHELD = "CountsWithheld"
     """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
+    SITES_CONFOUND = "SitesConfound"
+    """Site intercepts would move an estimate of a pooled Glm by more than half a standard error. Or, with a shared
+    baseline, only different sites have the rows that a term compares."""
+    SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
+    """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
+    SMALL_SAMPLE = "SmallSample"
+    """Clustered errors rest on fewer than 30 persons, or logistic site intercepts on fewer than 20 rows each."""
+    NOT_PROPORTIONAL = "NotProportional"
+    """The test of proportional hazards of all terms has p below 0.01."""
+    NO_WEIGHTS = "NoWeights"
+    """The propensity model lacks an estimate, or a few rows or sites carry a treatment group. There is no result."""
+    WEIGHTS_CAPPED = "WeightsCapped"
+    """Some weights were lowered to weights.max."""
+    WEIGHTS_OF_OTHER_ROWS = "WeightsOfOtherRows"
+    """The propensity model has rows that the weighted analysis leaves out for a missing value."""
+    IMBALANCE = "Imbalance"
+    """After weighting, a column of the propensity model has a standardised difference above 0.1."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
@@ -77,13 +94,36 @@ class ColumnLabel(_Document):
     unit: str | None = None
 
 
+class Balance(_Document):
+    """The standardised difference of the treatment groups, without its sign. It is null if a cell is hidden."""
+
+    column: str
+    value: str | None = None
+    before: float | None = None
+    after: float | None = None
+
+
+class Weighting(_Document):
+    """The propensity weights of a result. An effective number of rows is (Σw)² / Σw²."""
+
+    model: str = Field(description="The analysis that gives the propensities")
+    estimand: str
+    treatment: str = Field(description="The column of that model's outcome")
+    mean_weight: float
+    effective_rows: float
+    effective_untreated: float
+    effective_treated: float
+    balance: list[Balance] = []
+
+
 class _Result(_Document):
-    rows: int | None = Field(default=None, description="The rows that were used, one for each person")
+    rows: int | None = Field(default=None, description="The rows that were used, without weights")
     sites: _Sites = None
     excluded: list[Exclusion] = Field(default=[], description="By spec.where, and then by the analysis's own where")
     rows_left_out: int | None = Field(default=0, description="For missing values; null if fewer than minCount")
     min_count: int = 1
     labels: dict[str, ColumnLabel] = Field(default={}, description="Of the columns that have a label or a unit")
+    weighting: Weighting | None = None
     problems: list[Problem] = []
 
 
@@ -95,7 +135,9 @@ class _ResultOfEvents(_Result):
 class Term(_Document):
     """A coefficient. Without an estimate, a problem names the term."""
 
-    name: str = Field(description="Intercept, a number's column, or column=value for a category")
+    name: str = Field(
+        description="Intercept, a number's column, column=value, spline(column)1, or such names with colons"
+    )
     column: str | None = None
     value: str | None = None
     reference: str | None = Field(default=None, description="The category's first value, with which it is compared")
@@ -111,6 +153,41 @@ class Term(_Document):
     events: int | None = Field(default=None, description="In these rows, for Poisson as a sum; null if withheld")
     reference_rows: int | None = Field(default=None, description="As rows, for the reference")
     reference_events: int | None = None
+    entry: str | None = Field(
+        default=None, description="Of an interaction or a spline, which has no column: as in terms"
+    )
+    is_spline: bool | None = Field(
+        default=None, description="The coefficient has no meaning without the spline's others"
+    )
+
+
+class Heterogeneity(_Document):
+    """How the sites' own estimates of a term differ. The estimate is that of DerSimonian and Laird's random effects."""
+
+    term: str
+    sites: int = Field(description="Those that have an estimate")
+    q: float = Field(description="Cochran's Q")
+    p: float = Field(description="Of Q")
+    i_squared: float = Field(description="In percent")
+    tau_squared: float
+    estimate: float
+    standard_error: float
+    lower: float
+    upper: float
+    ratio: float | None = None
+    ratio_lower: float | None = None
+    ratio_upper: float | None = None
+    fixed_estimate: float = Field(description="The mean of the sites' estimates, weighted by their inverse variances")
+    fixed_standard_error: float
+
+
+class HazardsTest(_Document):
+    """A test of whether hazard ratios stay the same over time."""
+
+    term: str | None = Field(default=None, description="An entry of terms; null for all of them")
+    chi_square: float
+    degrees_of_freedom: int
+    p: float
 
 
 class RegressionResult(_ResultOfEvents):
@@ -125,7 +202,10 @@ class RegressionResult(_ResultOfEvents):
     events: int | None = Field(default=None, description="Rows with an event; for Poisson, with one or more")
     event_sum: float | None = Field(default=None, description="Poisson: the sum of the outcome")
     exposure_sum: float | None = Field(default=None, description="Poisson: the sum of the exposure")
+    persons: int | None = Field(default=None, description="With errors Clustered")
     terms: list[Term] = []
+    heterogeneity: list[Heterogeneity] = []
+    proportional_hazards: list[HazardsTest] = Field(default=[], description="Cox; empty if a few events make up a term")
     log_likelihood: float | None = None
     deviance: float | None = None
     iterations: int = 0
@@ -136,6 +216,8 @@ class Group(_Document):
 
     name: str = Field(description="A value of `by`; All without `by`")
     rows: int | None = None
+    weight: float | None = Field(default=None, description="With weights: their sum")
+    effective_rows: float | None = None
 
 
 class Cell(_Document):
@@ -164,6 +246,8 @@ class Characteristic(_Document):
     standardised_difference: float | None = Field(
         default=None, description="The largest between two groups, without its sign; approximate if a cell is rounded"
     )
+    weighted_cells: list[Cell] = Field(default=[], description="With weights: percentages, means and deviations")
+    weighted_difference: float | None = Field(default=None, description="The standardised difference of these")
 
 
 class TableResult(_Result):
@@ -181,7 +265,7 @@ class CurvePoint(_Document):
 
     time: float
     survival: float
-    standard_error: float | None = Field(default=None, description="By Greenwood's formula")
+    standard_error: float | None = Field(default=None, description="By Greenwood's formula; robust with weights")
     lower: float | None = Field(default=None, description="On the log-log scale")
     upper: float | None = None
     at_risk: int | None = Field(default=None, description="Rows that are still observed after this time")

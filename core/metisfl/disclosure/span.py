@@ -8,6 +8,8 @@ with a large eigenvalue are suspect, and most models have none. A power iteratio
 that dominate it, and `values.exceptions` judges it. A finding is therefore certain; a sparse cell of an additive model
 is none.
 
+If persons have several rows, `persons` numbers them from 0, and they are counted instead of the rows.
+
 Sites see the basis and the suspects, so both have few digits. Rows `z` have the shape (columns, rows), and are in that
 basis.
 """
@@ -59,9 +61,9 @@ def within_site(columns: _Floats) -> _Floats:
     return np.asarray(shifted - shifted[:, usual].mean(axis=1, keepdims=True))
 
 
-def leverage_gram(z: _Floats) -> _Floats:
+def leverage_gram(z: _Floats, persons: NDArray[np.intp] | None = None) -> _Floats:
     """A site's part of Σ hᵢ·zᵢ·zᵢᵀ, times the number of all rows."""
-    return np.asarray((z * np.square(z).sum(axis=0)) @ z.T)
+    return np.asarray((z * _of_person(np.square(z).sum(axis=0), persons)) @ z.T)
 
 
 def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _Floats:
@@ -73,15 +75,21 @@ def suspects(gram: _Floats, leverages: _Floats, rows: int, min_count: int) -> _F
     return _normalised(found + 0.2 * np.roll(found, 1, axis=0), gram, rows, min_count)
 
 
-def probe(z: _Floats, suspects: _Floats, rows: int, min_count: int) -> dict[str, NDArray[np.float64 | np.int64]]:
+def probe(
+    z: _Floats, suspects: _Floats, rows: int, min_count: int, persons: NDArray[np.intp] | None = None
+) -> dict[str, NDArray[np.float64 | np.int64]]:
     """A site's sums for each suspect: the histogram and the power sums of its values, and the pull of the rows that
     dominate it. `rows`: those of all sites."""
     cells, powers = np.zeros((len(suspects), values.CELLS), np.int64), np.zeros((len(suspects), 2))
     pulls = np.zeros(suspects.shape)
     for index, suspect in enumerate(suspects):
-        v = suspect @ z
-        cells[index], powers[index] = values.histogram(v), (v.sum(), v @ v)
-        pulls[index] = z @ (v * np.minimum(v * v * min_count / rows, 1))
+        v = sizes = suspect @ z
+        if persons is not None:
+            # With alternating signs, a few persons are exceptions only if the others are near 0.
+            sizes = np.sqrt(np.bincount(persons, v * v))
+            sizes[::2] *= -1
+        cells[index], powers[index] = values.histogram(sizes), (sizes.sum(), sizes @ sizes)
+        pulls[index] = z @ (v * np.minimum(_of_person(v * v, persons) * min_count / rows, 1))
     return {"cells": cells, "powers": powers, "pulls": pulls}
 
 
@@ -103,6 +111,11 @@ def moved(suspects: _Floats, pulls: _Floats, gram: _Floats, rows: int, min_count
         if cosines.max() < 1 - 0.02 / min_count:
             kept.append(each)
     return np.array(kept[len(suspects) :]).reshape(-1, len(gram))
+
+
+def _of_person(numbers: _Floats, persons: NDArray[np.intp] | None) -> _Floats:
+    """For each row, the sum of its person's numbers."""
+    return numbers if persons is None else np.asarray(np.bincount(persons, numbers)[persons], np.float64)
 
 
 def _normalised(vectors: _Floats, gram: _Floats, rows: int, min_count: int) -> _Floats:

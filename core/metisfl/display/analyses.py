@@ -56,10 +56,15 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
     match result:
         case RegressionResult():
             yield from _regression(result)
+            yield from _diagnostics(result)
+            yield from _weighting(result)
         case TableResult():
             yield from _baseline(result)
+            yield from _weighted_baseline(result)
+            yield from _weighting(result)
         case SurvivalResult():
             yield from _survival(result)
+            yield from _weighting(result)
         case TreesResult():
             yield from _trees(result)
         case _:
@@ -70,13 +75,13 @@ def _lines(result: AnalysisResult) -> Iterator[str]:
 
 
 def _regression(result: RegressionResult) -> Iterator[str]:
-    what = f"{result.method}; outcome {_event(result.outcome, result)}"
+    what = f"{result.method}{_weighted(result)}; outcome {_event(result.outcome, result)}"
     if result.family == "Poisson" and result.event_value is None:
         parts = {"with an event": result.events, "events": result.event_sum, "of exposure": result.exposure_sum}
         known = [f"{count:.10g} {noun}" for noun, count in parts.items() if count is not None]
-        yield ", ".join([_heading(what, row=result.rows), *known])
+        yield ", ".join([_heading(what, row=result.rows, person=result.persons), *known])
     else:
-        yield _heading(what, row=result.rows, event=result.events)
+        yield _heading(what, row=result.rows, person=result.persons, event=result.events)
     rows, column = [], None
     for term in result.terms:
         name = term.name if term.column is None else _title(result, term.column)
@@ -90,6 +95,63 @@ def _regression(result: RegressionResult) -> Iterator[str]:
     titles = ["term", "coefficient", "standard error", title, "p"]
     titles += [name for index, name in enumerate(("rows", "events"), len(titles)) if any(row[index] for row in rows)]
     yield from _table(titles, [row[: len(titles)] for row in rows])
+
+
+def _diagnostics(result: RegressionResult) -> Iterator[str]:
+    if any(term.is_spline for term in result.terms):
+        yield "the coefficients of a spline describe one curve together, and are no effects of their own"
+    rows = []
+    for each in result.heterogeneity:
+        ratios, values = (each.ratio, each.ratio_lower, each.ratio_upper), (each.estimate, each.lower, each.upper)
+        measures = [f"{_fixed(each.i_squared, 1)} %", number(each.tau_squared), _p(each.p)]
+        rows.append([each.term, str(each.sites), *measures, _interval(*(ratios if result.ratio_name else values))])
+    title = f"random-effects {(result.ratio_name or 'coefficient').lower()} (95 % CI)"
+    yield from _table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
+    rows = [
+        [_title(result, test.term or "all terms"), _fixed(test.chi_square, 2), str(test.degrees_of_freedom), _p(test.p)]
+        for test in result.proportional_hazards
+    ]
+    yield from _table(["test of proportional hazards", "chi-square", "df", "p"], rows)
+
+
+def _weighted(result: RegressionResult | SurvivalResult) -> str:
+    return "" if result.weighting is None else f", weighted ({result.weighting.estimand})"
+
+
+def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Iterator[str]:
+    if (weighting := result.weighting) is None:
+        return
+    yield (
+        f"{weighting.estimand} weights for {_title(result, weighting.treatment)} from {weighting.model}: "
+        f"{_fixed(weighting.effective_treated, 0)} treated and {_fixed(weighting.effective_untreated, 0)} untreated "
+        "effective rows; counts are not weighted"
+    )
+    rows = [
+        [
+            _title(result, each.column) + ("" if each.value is None else f"={each.value}"),
+            *map(_smd, (each.before, each.after)),
+        ]
+        for each in weighting.balance
+    ]
+    yield from _table(["balance", "SMD before", "SMD after"], rows)
+
+
+def _weighted_baseline(result: TableResult) -> Iterator[str]:
+    rows = []
+    for line in result.characteristics:
+        title, cells = _title(result, line.column), line.weighted_cells
+        difference = [_smd(line.weighted_difference)] * (len(result.groups) > 1)
+        if cells and line.kind == "Number":
+            rows.append([f"{title}, mean (SD)", *map(_mean, cells), *difference])
+        elif cells and line.kind == "Value":
+            shares = (_HIDDEN if cell.percent is None else _fixed(cell.percent, 1) for cell in cells)
+            rows.append([f"{title}={line.value}, %", *shares, *difference])
+    names = [group.name for group in result.groups]
+    yield from _table(["after weighting", *names, *["SMD"] * (len(names) > 1)], rows)
+
+
+def _smd(value: float | None) -> str:
+    return _HIDDEN if value is None else _fixed(value, 2)
 
 
 def _of_value(*counts: int | None) -> list[str]:
@@ -161,7 +223,9 @@ def _count(cell: Cell) -> str:
 def _survival(result: SurvivalResult) -> Iterator[str]:
     group, time = _title(result, result.by) if result.by else "group", _title(result, result.time)
     by = f"; by {group}" if result.by else ""
-    yield _heading(f"Kaplan-Meier estimate; event {_event(result.event, result)}{by}", row=result.rows)
+    yield _heading(
+        f"Kaplan-Meier estimate{_weighted(result)}; event {_event(result.event, result)}{by}", row=result.rows
+    )
     groups = [[curve.name, _known(curve.rows), _known(curve.events), _median(curve)] for curve in result.curves]
     yield from _table([group, "rows", "events", f"median {time} (95 % CI)"], groups)
     if any(curve.median is not None or curve.median_lower is not None for curve in result.curves):

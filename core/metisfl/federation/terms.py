@@ -19,6 +19,7 @@ from metisfl.wire.capabilities import (
     ANALYSES,
     CONTROL_VARIATES,
     EXPRESSIONS,
+    FURTHER_MODELS,
     KNOWN,
     OVERLAP,
     PACKED_MASKS,
@@ -213,6 +214,9 @@ def required_capabilities(spec: FederationSpec) -> tuple[Need, ...]:
     if ((recipe := spec.recipe) and not recipe.is_plain) or any(each.where for each in spec.analyses or ()):
         reason = "the spec has where, derived, or a column that is a date, auxiliary or optional"
         needs.append(Need(EXPRESSIONS, reason, "leave this learner out"))
+    for entry in spec.analyses or ():
+        if (table := spec.derived_table) is not None and (option := entry.further_option(table)):
+            needs.append(Need(FURTHER_MODELS, f"analysis {entry.name} has {option}", "leave this learner out"))
     if spec.table is not None and spec.table.event is not None:
         needs.append(Need(VALIDATION, "table.event is set", "create the federation without it"))
     if spec.table is not None and spec.evaluates_only:

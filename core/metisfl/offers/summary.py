@@ -91,6 +91,12 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("sums", f"exact, {how}; table.minCount is {terms.table.min_count}")
         yield _row("", "the number of rows, and which columns have values")
         yield from (_row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
+        if any(entry.weights for entry in terms.analyses):
+            yield _row("", "with weights: the sums of a Table by treatment, and sums of weights, also of single rows")
+        if any(entry.heterogeneity for entry in terms.analyses):
+            yield _row("", "with heterogeneity: this site's own estimates and their variances")
+        if any(entry.baseline for entry in terms.analyses):
+            yield _row("", "with a baseline: the events and the time at risk in each piece")
         yield _row("results", _results(terms, dataset))
         yield from (_row("" if index else "limits", limit) for index, limit in enumerate(_LIMITS))
     else:

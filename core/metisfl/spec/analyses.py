@@ -7,10 +7,12 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from enum import StrEnum
 from fractions import Fraction
+from itertools import pairwise
 from typing import Annotated
 
 from pydantic import Field
 
+from metisfl.spec import model_terms
 from metisfl.spec.conditions import Json
 from metisfl.spec.constraint import Constraint
 from metisfl.spec.derived import Expression, recipe_of
@@ -25,6 +27,8 @@ MAX_TERMS = 200
 MAX_WORDS = 1_000_000
 MAX_TIME_CELLS = 200_000
 """Of all groups together."""
+
+_MAX_WEIGHTED_TIME_CELLS = 12_000
 
 MAX_MEDIANS = 200
 """Of a table. Their histograms then fit into one message."""
@@ -51,6 +55,47 @@ class Family(StrEnum):
 class Errors(StrEnum):
     MODEL = "Model"
     ROBUST = "Robust"
+    CLUSTERED = "Clustered"
+
+
+class Sites(StrEnum):
+    POOLED = "Pooled"
+    INTERCEPTS = "Intercepts"
+
+
+class Estimand(StrEnum):
+    ATE = "ATE"
+    ATT = "ATT"
+    OVERLAP = "Overlap"
+
+
+class WeightsSpec(SpecModel):
+    """Propensity weights. The result also has the balance of the model's columns before and after weighting."""
+
+    from_: Annotated[ObjectName, Field(alias="from")]
+    """The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both must have the same where."""
+
+    estimand: Estimand = Estimand.ATE
+    """With the propensity p, the treated and the untreated rows have these weights. ATE, the effect in all rows: 1 / p
+    and 1 / (1 - p). ATT, the effect in the treated rows: 1 and p / (1 - p). Overlap: 1 - p and p."""
+
+    max: Annotated[int, Field(ge=1, le=1000)] | None = None
+    """Larger weights are lowered to this, and the result says so. Default: 100."""
+
+    @property
+    def largest(self) -> int:
+        return self.max or 100
+
+
+class BaselineSpec(SpecModel):
+    """A baseline hazard that all sites share, and that is constant between two cuts."""
+
+    cuts: Annotated[list[PositiveDecimalString], Field(min_length=1, max_length=20)]
+    """Ascending times. A piece includes its end, and the last one has no end. Each needs minCount events."""
+
+    @property
+    def shortest(self) -> Decimal:
+        return min(end - start for start, end in pairwise(map(Decimal, ("0", *self.cuts))))
 
 
 ColumnNames = Annotated[list[Text], Field(min_length=1, max_length=MAX_COLUMNS)]
@@ -89,14 +134,31 @@ class AnalysisSpec(SpecModel):
 
     terms: ColumnNames | None = None
     """Glm, Cox, BoostedTrees: the explaining columns. A category's first value is the reference. Default for
-    BoostedTrees: all columns except the outcome."""
+    BoostedTrees: all columns except the outcome. Glm and Cox also take `spline(age, 35, 50, 65)`, a restricted cubic
+    spline with 3 to 7 knots, and interactions of up to three columns or splines, `arm:age`. In these, a name with a
+    colon or a comma stands in backticks."""
 
     exposure: Text | None = None
     """Glm with family Poisson: the column with the time under observation. Its logarithm is the offset."""
 
     errors: Errors | None = None
-    """Glm: Model, the default, for standard errors from the information matrix; Robust for the sandwich estimator
-    (HC0)."""
+    """Glm, Cox: Model, the default, for standard errors from the information matrix; Robust for the sandwich estimator
+    (HC0), which is the default with weights; Clustered for that estimator with several rows for each table.person."""
+
+    sites: Sites | None = None
+    """Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site, with an intercept for each that
+    stays there."""
+
+    heterogeneity: bool | None = None
+    """Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects estimate of each term,
+    but not the sites' estimates."""
+
+    weights: WeightsSpec | None = None
+    """Table, Glm, KaplanMeier, Cox: weights the rows by their propensity for a treatment."""
+
+    baseline: BaselineSpec | None = None
+    """Cox: all sites share one baseline hazard, so that the rows of different sites are compared. Default: each site
+    has its own."""
 
     time: Text | None = None
     """KaplanMeier, Cox: the column with the time until the event or until censoring. KaplanMeier requires its max."""
@@ -135,8 +197,35 @@ class AnalysisSpec(SpecModel):
     def depth(self) -> int:
         return self.max_depth or 4
 
+    @property
+    def is_regression(self) -> bool:
+        return self.type in (AnalysisType.GLM, AnalysisType.COX)
+
+    @property
+    def compares_sites(self) -> bool:
+        return self.sites is Sites.INTERCEPTS or bool(self.heterogeneity)
+
+    def factors(self, table: TableSpec) -> list[model_terms.Factors]:
+        """Of each of a regression's `terms`."""
+        names = {column.name for column in table.columns}
+        return [model_terms.factors_of(term, names) for term in self.terms or () if self.is_regression]
+
+    def further_option(self, table: TableSpec) -> str | None:
+        """One of its options that release 0.3.0 does not have, in words."""
+        options = {
+            "an interaction or a spline": any(
+                not model_terms.is_plain(each) or each[0].column not in (self.terms or ())
+                for each in self.factors(table)
+            ),
+            f"errors {self.errors}": self.errors is Errors.CLUSTERED or (self.errors and self.type is AnalysisType.COX),
+            **{name: getattr(self, name) is not None for name in ("sites", "heterogeneity", "weights", "baseline")},
+        }
+        return next((name for name, is_set in options.items() if is_set), None)
+
     def variables(self, table: TableSpec) -> list[str]:
-        """`terms` or `columns`, with their default."""
+        """`terms` or `columns`, with their default. Interactions and splines give their columns."""
+        if self.is_regression:
+            return list(dict.fromkeys(each.column for factors in self.factors(table) for each in factors))
         if self.type is AnalysisType.KAPLAN_MEIER:
             return []
         others = [column.name for column in table.columns if column.name not in (self.outcome, self.by)]
@@ -195,7 +284,21 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
         for time in entry.times or ():
             if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):
                 yield f"times must be multiples of timeStep up to the max of '{entry.time}', and {time} is not"
+    yield from _model_misfits(entry, table, columns)
     yield from _excesses(entry, columns, [columns[name] for name in entry.variables(table)])
+
+
+def _model_misfits(entry: AnalysisSpec, table: TableSpec, columns: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    if entry.is_regression:
+        yield from model_terms.faults(entry.terms or (), columns)
+    if entry.errors is Errors.CLUSTERED and table.person is None:
+        yield "errors Clustered requires table.person, the column that identifies a person"
+    if entry.weights is not None and entry.errors is Errors.MODEL:
+        yield "errors Model would be too small with weights; remove errors, or set it to Robust"
+    if entry.weights is not None and entry.medians:
+        yield "medians are not weighted; ask for them in a Table without weights"
+    if entry.baseline is not None and entry.baseline.shortest <= 0:
+        yield "baseline.cuts must be in ascending order"
 
 
 def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables: list[ColumnSpec]) -> Iterator[str]:
@@ -203,14 +306,17 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
     numbers, values = sum(each.is_number for each in variables), sum(len(each.values or ()) for each in variables)
     match entry.type:
         case AnalysisType.GLM | AnalysisType.COX:
-            terms = numbers + values - (len(variables) - numbers)
+            terms = sum(
+                model_terms.width_of(model_terms.factors_of(each, columns), columns) for each in entry.terms or ()
+            )
             if not 0 < terms <= MAX_TERMS:
                 yield f"it has {terms} terms with the values of its categories, and 1 to {MAX_TERMS} are allowed"
         case AnalysisType.KAPLAN_MEIER if entry.time is not None:
+            most = _MAX_WEIGHTED_TIME_CELLS if entry.weights else MAX_TIME_CELLS
             if columns[entry.time].max is None:
                 yield f"the column '{entry.time}' needs a max, up to which sites count events"
-            elif (cells := groups * time_cells(columns[entry.time], entry.step_of_time)) > MAX_TIME_CELLS:
-                yield f"its groups have {cells} steps of time, and {MAX_TIME_CELLS} are allowed; raise timeStep"
+            elif (cells := groups * time_cells(columns[entry.time], entry.step_of_time)) > most:
+                yield f"its groups have {cells} steps of time, and {most} are allowed; raise timeStep"
         case AnalysisType.BOOSTED_TREES:
             most = min(MAX_WORDS // (_COUNTS_PER_BIN * _FEWEST_BINS << entry.depth - 1), MAX_COLUMNS)
             if not 0 < numbers + values <= most:
@@ -220,15 +326,19 @@ def _excesses(entry: AnalysisSpec, columns: Mapping[str, ColumnSpec], variables:
                 )
         case AnalysisType.TABLE if groups * (44 * numbers + values + len(variables) + 1) > MAX_WORDS:
             yield "it has too many cells; name fewer columns, or divide it into several analyses"
+        case AnalysisType.TABLE if (
+            entry.weights and groups * (320 * numbers + 42 * (values + len(variables))) > MAX_WORDS
+        ):
+            yield "it has too many cells for weights; name fewer columns, or divide it into several analyses"
         case AnalysisType.TABLE if (groups + 1) * len(entry.medians or ()) > MAX_MEDIANS:
             yield f"its groups and their total have more than {MAX_MEDIANS} medians; divide it into several analyses"
 
 
 _FIELDS: Mapping[AnalysisType, tuple[tuple[str, ...], tuple[str, ...]]] = {
-    AnalysisType.TABLE: ((), ("by", "columns", "medians")),
-    AnalysisType.GLM: (("family", "outcome", "terms"), ("exposure", "errors")),
-    AnalysisType.KAPLAN_MEIER: (("time", "event"), ("by", "timeStep", "times")),
-    AnalysisType.COX: (("time", "event", "terms"), ()),
+    AnalysisType.TABLE: ((), ("by", "columns", "medians", "weights")),
+    AnalysisType.GLM: (("family", "outcome", "terms"), ("exposure", "errors", "sites", "heterogeneity", "weights")),
+    AnalysisType.KAPLAN_MEIER: (("time", "event"), ("by", "timeStep", "times", "weights")),
+    AnalysisType.COX: (("time", "event", "terms"), ("errors", "heterogeneity", "weights", "baseline")),
     AnalysisType.BOOSTED_TREES: (("outcome",), ("family", "terms", "trees", "maxDepth", "learningRate")),
     AnalysisType.CUSTOM: (("entrypoint",), ("columns", "parameters")),
 }

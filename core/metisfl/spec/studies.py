@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from itertools import takewhile
 from typing import Annotated
 
 from pydantic import Field, TypeAdapter
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType
+from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType, Family
 from metisfl.spec.conditions import equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.groups import HAS_EVALUATORS
@@ -49,7 +50,26 @@ def problems(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str
     yield from (f"two analyses are named '{name}'" for name in dict.fromkeys(names) if names.count(name) > 1)
     for entry in analyses:
         yield from entry.problems(table)
+        yield from weights_problems(entry, analyses)
     yield from unequal_times(analyses, table)
+
+
+def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> AnalysisSpec | None:
+    """The earlier analysis that the entry's weights name."""
+    earlier = takewhile(lambda each: each.name != entry.name, analyses)
+    return next((each for each in earlier if entry.weights and each.name == entry.weights.from_), None)
+
+
+def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> Iterator[str]:
+    if entry.weights is None:
+        return
+    model, start = propensity_model(entry, analyses), f"analysis '{entry.name}': weights.from"
+    if model is None or model.type is not AnalysisType.GLM or model.family is not Family.BINOMIAL:
+        yield f"{start} must name an earlier Glm with family Binomial, and '{entry.weights.from_}' is not one"
+    elif model.weights is not None:
+        yield f"{start} must name a model without weights, and '{model.name}' has them"
+    elif model.where != entry.where:
+        yield f"{start} names '{model.name}', which has other rows; give both the same where"
 
 
 def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:

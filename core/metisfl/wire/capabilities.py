@@ -123,6 +123,12 @@ ANALYSES = Capability(
     since="0.3.0",
     meaning="answer the questions of analyses",
 )
+FURTHER_MODELS = Capability(
+    pb.CAPABILITY_FURTHER_MODELS,
+    name="FurtherModels",
+    since="0.4.0",
+    meaning="know this option of analyses",
+)
 ANALYSED_ROWS = Capability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
@@ -207,6 +213,7 @@ KNOWN = (
     COLUMN_SUMS,
     ROWS_OF_PERSONS,
     ANALYSES,
+    FURTHER_MODELS,
     ANALYSED_ROWS,
     EXPRESSIONS,
     PRIVATE_TRAINING,

@@ -31,11 +31,12 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     masks = pb.SecureAggregation() if masked else None
     site = _site(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
+    earlier: dict[str, AnalysisResult] = {}
     for entry in spec.analyses or ():
         began, sent, steps = time.monotonic(), 0, 0
         try:
-            course = Course(entry, spec.derived_table, masked=masked)
-            found: Step | AnalysisResult = course.first()
+            course = Course(entry, spec.derived_table, masked=masked, study=spec.analyses or ())
+            found: Step | AnalysisResult = course.first(earlier)
             while isinstance(found, Step):
                 sent, steps = sent + 4 * found.shape.words, steps + 1
                 found = course.after(found, site.answer(found.to_json()))
@@ -43,6 +44,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
             failed.append(entry.name)
             yield f"  {entry.name:<12} no result: {error}"
         else:
+            earlier[entry.name] = found
             yield f"  {entry.name:<12} {plural(steps, 'step')} in {time.monotonic() - began:.2g} s, {size(sent)} sent"
             yield from (f"  {'':<12} on this table alone: {problem.message}" for problem in found.problems)
     if failed:

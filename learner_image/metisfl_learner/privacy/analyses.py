@@ -56,6 +56,8 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
         raise PolicyError("analyses", f"{kind}, of analysis {entry.name}, is not allowed; the list must have {needed}")
     if entry.where is not None:
         check_expressions(policy)
+    if entry.weights is not None and AnalysisType.TABLE not in policy.analyses:
+        raise PolicyError("analyses", f"the balance of the weights of analysis {entry.name} is a Table; list that too")
     # The site's own parameters do not reach an analysis, so they override nothing here.
     for name, value in sorted((entry.parameters or {}).items()):
         check_parameter(policy, name, value, f"analysis {entry.name}")
@@ -74,6 +76,10 @@ def _check_entry(entry: AnalysisSpec, policy: PolicySpec, analyses: Sequence[Ana
         raise PolicyError(
             "minTimeStep", f"analysis {entry.name} derives a time in which its steps could be below {least}"
         )
+    if least is not None and entry.baseline is not None:
+        shortest = float(entry.baseline.shortest)
+        if shortest < float(least) * recipe.stretch(entry.time or ""):
+            raise PolicyError("minTimeStep", f"the baseline of analysis {entry.name} has pieces below {least}")
     if least is not None and (ranked := [name for name in entry.medians or () if times & recipe.behind([name])]):
         raise PolicyError(
             "minTimeStep",

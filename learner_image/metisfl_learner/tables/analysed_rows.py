@@ -117,7 +117,8 @@ class AnalysedRows:
     ) -> None:
         entries = read_analyses(analyses)
         self._analyses = {
-            each.name: build_analysis(each, table, masked=masked, component="learner") for each in entries
+            each.name: build_analysis(each, table, masked=masked, component="learner", study=entries)
+            for each in entries
         }
         self._census, self._masked, self._min_count = CensusOf(entries, table), masked, table.min_count
         self._own = _Selection(split, entries, table)
@@ -172,6 +173,11 @@ class AnalysedRows:
             raise AnalysisError(f"spec.analyses has no '{step.analysis}'")
         if self._current is None or self._current[0] != step.analysis:
             rows = self._rows(step.analysis)
+            if self._whole is not self._own and analysis.spec.compares_sites:
+                raise AnalysisError(
+                    "the site divides its table among several learners, each of which would count as a site; use one "
+                    "learner for an analysis with heterogeneity or site intercepts"
+                )
             analysis.check(rows, self._min_count)
             self._check_unchanged()
             self._current = step.analysis, rows, Sizes(self.rows, int(analysis.used(rows).sum()))

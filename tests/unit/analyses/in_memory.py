@@ -13,14 +13,14 @@ from metisfl.spec.table import TableSpec
 
 
 def table_of(frame, min_count=11):
-    """Columns of pandas' type category are categories. `site` and `held_out` are not declared."""
+    """Columns of pandas' type category are categories. `site`, `held_out` and `person` are not declared."""
     columns = []
-    for name, column in frame.drop(columns=["site", "held_out"], errors="ignore").items():
+    for name, column in frame.drop(columns=["site", "held_out", "person"], errors="ignore").items():
         if isinstance(column.dtype, pd.CategoricalDtype):
             columns.append({"name": name, "type": "Category", "values": list(map(str, column.cat.categories))})
         else:
             columns.append({"name": name} | ({"max": "1100"} if name == "time" else {}))
-    return TableSpec(columns=columns, min_count=min_count)
+    return TableSpec(columns=columns, min_count=min_count, person="person" if "person" in frame else None)
 
 
 def rows_of(frame, names):
@@ -29,11 +29,14 @@ def rows_of(frame, names):
         return (column.cat.codes.where(column.notna()) if is_category else column).to_numpy(float)
 
     held_out = frame["held_out"].to_numpy() if "held_out" in frame else np.zeros(len(frame), bool)
-    return Rows({name: numbers(frame[name]) for name in names}, held_out)
+    persons = frame["person"].to_numpy() if "person" in frame else None
+    return Rows({name: numbers(frame[name]) for name in names}, held_out, persons)
 
 
-def analysis_of(frame, min_count=11, masked=True, **entry):
-    return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked)
+def analysis_of(frame, min_count=11, masked=True, propensity=None, **entry):
+    """`propensity`: the entry of the analysis that `weights` names."""
+    study = [AnalysisSpec(name="propensity", **propensity)] if propensity else []
+    return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked, study=study)
 
 
 def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1, consenting=(), **entry):
@@ -44,7 +47,11 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
     sites = [rows_of(part, analysis.columns) for part in parts]
     for site in sites:
         analysis.check(site, min_count)
-    question = analysis.first().replace(**{} if min_sites is None else {MIN_SITES: min_sites})
+    question = analysis.first()
+    if model := entry.get("propensity"):
+        earlier = run(frame, min_count, masked, min_sites=min_sites, consenting=consenting, **model)
+        question = analysis.first_after({"propensity": earlier})
+    question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
     while isinstance(question, Question):
         if restarts:
             analysis = analysis_of(frame, min_count, masked, **entry)

@@ -114,9 +114,12 @@ class Analyses(SumsHost[Asked]):
         write = partial(self._stored.write, position, entry.name)
         knows_rules = CensusOf.knows_rules(await self._take_census(), len(self.rounds.sums[_CENSUS].contributors))
         began, min_sites = monotonic(), (self._plan().min_contributors or 1) if knows_rules else None
-        course = await asyncio.to_thread(Course, entry, self._table, masked=self._masked, min_sites=min_sites)
+        study = list(self._entries.values())
+        course = await asyncio.to_thread(
+            Course, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
+        )
         stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
-        step = Step.model_validate_json(stored) if stored else await asyncio.to_thread(course.first)
+        step = Step.model_validate_json(stored) if stored else await asyncio.to_thread(course.first, self.document.root)
         while True:
             # Stored before it is asked: a user's analysis may compute another question from the same total.
             await self._committed.in_store(partial(write, question=step.to_json()))

@@ -40,6 +40,7 @@ def tables_of(results: Mapping[str, AnalysisResult]) -> dict[str, Rows]:
         for name, result in results.items()
         for part, rows in (
             *_parts(result),
+            *_weights(result),
             ("summary", _summary(result)),
             ("excluded", _excluded(result)),
             ("problems", _problems(result)),
@@ -52,9 +53,12 @@ def _parts(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
     match result:
         case RegressionResult():
             yield "", [{**_fields(term), **_label(result, term.column)} for term in result.terms]
+            yield "heterogeneity", list(map(_fields, result.heterogeneity))
+            yield "tests", [{"test": "proportionalHazards", **_fields(test)} for test in result.proportional_hazards]
         case TableResult():
             yield "", list(_cells(result))
             yield "total", list(_totals(result))
+            yield "weighted", list(_weighted_cells(result))
         case SurvivalResult():
             yield "", [{"group": curve.name, **_fields(point)} for curve in result.curves for point in curve.points]
             yield "groups", list(_groups(result))
@@ -73,6 +77,25 @@ def _cells(result: TableResult) -> Iterable[dict[str, Any]]:
         for group, cell in zip(result.groups, line.cells, strict=True):
             of_group = {"group": group.name, "rows": group.rows, **_fields(cell)}
             yield {**_what(line), **of_group, **_label(result, line.column)}
+
+
+def _weighted_cells(result: TableResult) -> Iterable[dict[str, Any]]:
+    for line in result.characteristics:
+        for group, cell in zip(result.groups, line.weighted_cells, strict=False):
+            moments = cell.model_dump(include={"percent", "mean", "deviation"})
+            own = {"group": group.name, **_fields(group, "name"), **moments}
+            yield {
+                **_what(line),
+                **own,
+                "standardisedDifference": line.weighted_difference,
+                **_label(result, line.column),
+            }
+
+
+def _weights(result: AnalysisResult) -> Iterator[tuple[str, Rows]]:
+    if isinstance(result, RegressionResult | TableResult | SurvivalResult) and result.weighting is not None:
+        yield "weights", [_fields(result.weighting, "balance")]
+        yield "balance", list(map(_fields, result.weighting.balance))
 
 
 def _totals(result: TableResult) -> Iterable[dict[str, Any]]:
@@ -100,7 +123,7 @@ def _summary(result: AnalysisResult) -> Rows:
     """What the heading of a printed result says, such as the value that is the event, and the rows and sites."""
     if not isinstance(result, RegressionResult | TableResult | SurvivalResult | TreesResult):
         return []
-    parts = {"log_rank", "stratified_log_rank", "model"}
+    parts = {"log_rank", "stratified_log_rank", "model", "weighting"}
     return [{name: value for name, value in _fields(result, *parts).items() if not isinstance(value, list | dict)}]
 
 

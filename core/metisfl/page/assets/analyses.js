@@ -23,7 +23,7 @@ export class AnalysesSection {
       const problems = (result.problems ?? []).map(({ reason, message }) => element("li", {}, element("strong", {}, reason), ` ${message}`));
       return element("article", {}, element("h3", {}, name), element("p", { class: "soft" }, description),
         ...excludedTexts(result).map((text) => element("p", { class: "soft" }, text)),
-        problems.length ? element("ul", { class: "problems" }, ...problems) : undefined, ...content);
+        problems.length ? element("ul", { class: "problems" }, ...problems) : undefined, ...content, ...modelDetails(result, name));
     }));
   }
 }
@@ -45,6 +45,37 @@ function resultTable(label, columns, items) {
 }
 
 const asDetails = (summary, table) => element("details", {}, element("summary", {}, summary), table);
+
+const weighted = ({ weighting }) => (weighting ? `, weighted (${weighting.estimand})` : "");
+const smdText = (value) => value?.toFixed(2) ?? "–";
+
+/** The tables below a result: its weighted cells, heterogeneity, tests of proportional hazards, and balance. */
+function modelDetails(result, name) {
+  const { groups = [], characteristics = [], heterogeneity = [], proportionalHazards = [], weighting, ratioName } = result;
+  const table = (title, label, columns, items) => (items.length ? resultTable(`${name}: ${title}`, [[title, label], ...columns], items) : undefined);
+  const level = ({ column, value }) => `${columnTitle(result, column)}${value === undefined ? "" : `=${value}`}`;
+  const weightedCell = ({ kind }, cell) => (kind === "Number" ? baselineCell(kind, cell) : cell.percent?.toFixed(1) ?? "–");
+  return [
+    table("after weighting", (line) => `${level(line)}, ${line.kind === "Number" ? "mean (SD)" : "%"}`, [
+      ...groups.map((group, index) => [group.name, (line) => weightedCell(line, line.weightedCells[index])]),
+      ...(groups.length > 1 ? [["SMD", ({ weightedDifference }) => smdText(weightedDifference)]] : []),
+    ], characteristics.filter(({ kind, weightedCells }) => kind !== "Missing" && weightedCells?.length)),
+    table("heterogeneity", ({ term }) => term, [
+      ["sites", ({ sites }) => String(sites)],
+      ["I²", ({ iSquared }) => `${iSquared.toFixed(1)} %`],
+      ["τ²", ({ tauSquared }) => number(tauSquared)],
+      ["p", ({ p }) => pText(p)],
+      [`random-effects ${ratioName?.toLowerCase() ?? "coefficient"} (95 % CI)`,
+        (each) => (ratioName ? intervalText(each.ratio, each.ratioLower, each.ratioUpper) : intervalText(each.estimate, each.lower, each.upper))],
+    ], heterogeneity),
+    table("test of proportional hazards", ({ term }) => columnTitle(result, term ?? "all terms"), [
+      ["χ²", ({ chiSquare }) => chiSquare.toFixed(2)], ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)], ["p", ({ p }) => pText(p)],
+    ], proportionalHazards),
+    weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${columnTitle(result, weighting.treatment)} from ${weighting.model}: `
+      + `${weighting.effectiveTreated.toFixed(0)} treated and ${weighting.effectiveUntreated.toFixed(0)} untreated effective rows. Counts are not weighted.`),
+    table("balance", level, [["SMD before", ({ before }) => smdText(before)], ["SMD after", ({ after }) => smdText(after)]], weighting?.balance ?? []),
+  ];
+}
 
 function baselineView(result, name) {
   const { by, rows, sites, minCount, groups, characteristics } = result;
@@ -96,8 +127,8 @@ function regressionView(result, name) {
   const { method, outcome, rows, events, sites, terms, ratioName } = result;
   // A row of a count can have several events.
   const isCount = result.family === "Poisson" && result.eventValue === undefined;
-  const counts = { row: rows, event: isCount ? result.eventSum : events, site: sites };
-  const description = describeResult(`${method}; outcome ${eventTitle(result, outcome)}`, counts);
+  const counts = { row: rows, person: result.persons, event: isCount ? result.eventSum : events, site: sites };
+  const description = describeResult(`${method}${weighted(result)}; outcome ${eventTitle(result, outcome)}`, counts);
   if (!terms.length) return [description];
   const table = resultTable(name, [
     ["term", (term) => (term.column === undefined ? term.name : `${columnTitle(result, term.column)}${term.value === undefined ? "" : `=${term.value}`}`)],
@@ -108,14 +139,16 @@ function regressionView(result, name) {
     ["p", ({ p }) => pText(p)],
   ], terms);
   if (!effectsOf(result).length) return [description, table];
-  const caption = "All terms are in one model. For a number, the estimate is for an increase by 1.";
+  const caption = "All terms are in one model. For a number, the estimate is for an increase by 1."
+    + (terms.some(({ entry, isSpline }) => entry && !isSpline) ? " A term that is part of an interaction has its effect where the other parts are 0 or the reference." : "")
+    + (terms.some(({ isSpline }) => isSpline) ? " The coefficients of splines are only in the table." : "");
   const figure = plotFigure(name, `Forest plot. ${description}`, (width) => drawForest(result, width), caption, figureNotes(result, description, caption));
   return [description, figure, asDetails("All coefficients as a table", table)];
 }
 
 function survivalView(result, name) {
   const { event, by, rows, sites, curves } = result, group = by === undefined ? "group" : columnTitle(result, by);
-  const description = describeResult(`Kaplan-Meier estimate; event ${eventTitle(result, event)}${by === undefined ? "" : `; by ${group}`}`, { row: rows, site: sites });
+  const description = describeResult(`Kaplan-Meier estimate${weighted(result)}; event ${eventTitle(result, event)}${by === undefined ? "" : `; by ${group}`}`, { row: rows, site: sites });
   const [points, chosen] = ["points", "atTimes"].map((field) => curves.flatMap((curve) => (curve[field] ?? []).map((each) => ({ ...each, group: curve.name }))));
   if (!points.length) return [description, ...[...curves.map((curve) => curveLabel(result, curve)), ...logRankTexts(result)].map((text) => element("p", {}, text))];
   const table = (label, items, ...others) => resultTable(`${name}: ${label}`, [

@@ -12,8 +12,8 @@ const P_WIDTH = 58;
 /** An interval that reaches further ends in an arrow, so that it does not squeeze the others. */
 const MAX_RATIO = 1000;
 
-/** The terms that a forest plot shows: all but the intercept. */
-export const effectsOf = ({ terms }) => terms.filter(({ column }) => column !== undefined);
+/** The terms that a forest plot shows: all but the intercept and splines. */
+export const effectsOf = ({ terms }) => terms.filter(({ column, entry, isSpline }) => (column ?? entry) !== undefined && !isSpline);
 
 /** On a narrow screen, an interval is drawn below its text, and otherwise between its label and its numbers. */
 export function drawForest(result, width) {
@@ -60,7 +60,7 @@ function forestRows(result) {
   return effectsOf(result).flatMap((term, index, all) => {
     const [value, lower, upper] = result.ratioName ? [term.ratio, term.ratioLower, term.ratioUpper] : [term.estimate, term.lower, term.upper];
     const own = { value, lower, upper, p: term.p, text: value === undefined ? "not estimable" : intervalText(value, lower, upper) };
-    if (term.value === undefined) return [{ ...own, label: columnTitle(result, term.column), indent: 0 }];
+    if (term.value === undefined) return [{ ...own, label: columnTitle(result, term.column ?? term.name), indent: 0 }];
     const heading = [
       { label: columnTitle(result, term.column), indent: 0, text: "" },
       { label: term.reference, indent: LEVEL_INDENT, text: "reference", value: result.ratioName ? 1 : 0, isReference: true, counts: counts(term.referenceRows, term.referenceEvents) },

@@ -61,6 +61,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """The question RowsOfPersons (metisfl.tables.questions)."""
     CAPABILITY_ANALYSES: _Capability.ValueType  # 56
     """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
+    CAPABILITY_FURTHER_MODELS: _Capability.ValueType  # 168
+    """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
@@ -116,6 +118,8 @@ CAPABILITY_ROWS_OF_PERSONS: Capability.ValueType  # 54
 """The question RowsOfPersons (metisfl.tables.questions)."""
 CAPABILITY_ANALYSES: Capability.ValueType  # 56
 """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
+CAPABILITY_FURTHER_MODELS: Capability.ValueType  # 168
+"""Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
 CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68

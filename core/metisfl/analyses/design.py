@@ -1,0 +1,94 @@
+"""The lines of a regression's design matrix, from the entries of `terms`. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import reduce
+from itertools import product
+
+import numpy as np
+from numpy.typing import NDArray
+
+from metisfl.analyses.built_in import LARGEST_VALUE, Floats
+from metisfl.analyses.interface import AnalysisError
+from metisfl.api.analyses import Term
+from metisfl.spec.model_terms import Factor, factors_of, is_plain
+from metisfl.spec.table import ColumnSpec
+
+
+class Design:
+    """It has no intercept. An interaction has a line for each product of one line of each of its factors."""
+
+    def __init__(self, entries: Sequence[str], declared: Mapping[str, ColumnSpec]) -> None:
+        self._declared = declared
+        self._entries = {entry: factors_of(entry, declared) for entry in entries}
+        self.terms = [term for entry in entries for term in self._terms(entry)]
+        """Without estimates."""
+
+        self.plain = [declared[factors[0].column] for factors in self._entries.values() if is_plain(factors)]
+        """The columns that are terms as they are."""
+
+        self.interactions = {
+            entry: [declared[each.column] for each in factors]
+            for entry, factors in self._entries.items()
+            if factors[1:]
+        }
+
+    def columns_of(self, term: Term) -> list[str]:
+        return [each.column for each in self._entries[term.entry]] if term.entry else [term.column or term.name]
+
+    def lines(self, values: Callable[[str], Floats], *, only_compound: bool = False) -> Iterator[Floats]:
+        """One for each of `terms`, or for those of interactions and splines. `values` gives a column."""
+        for entry, factors in self._entries.items():
+            if only_compound and is_plain(factors):
+                continue
+            for parts in product(*(self._basis(each, values(each.column)) for each in factors)):
+                line = reduce(np.multiply, parts)
+                if not is_plain(factors) and not (np.abs(line) <= LARGEST_VALUE).all():
+                    raise AnalysisError(f"the term '{entry}' has values beyond ±{LARGEST_VALUE:g}; use larger units")
+                yield line
+
+    def cells(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, NDArray[np.intp], int]]:
+        """For each interaction of categories: its entry, the cell of each row, and the number of cells."""
+        for entry, columns in self.interactions.items():
+            if (categories := [each for each in columns if each.values])[1:]:
+                shape = [len(each.values or ()) for each in categories]
+                cells = np.ravel_multi_index([values(each.name).astype(np.intp) for each in categories], shape)
+                yield entry, np.asarray(cells), int(np.prod(shape))
+
+    def _terms(self, entry: str) -> Iterator[Term]:
+        factors = self._entries[entry]
+        column = self._declared[factors[0].column]
+        if not is_plain(factors):
+            is_spline = any(each.knots for each in factors)
+            for names in product(*map(self._names, factors)):
+                yield Term(name=":".join(names), entry=entry, is_spline=is_spline or None)
+        elif column.values is None:
+            yield Term(name=column.name, column=column.name)
+        else:
+            for name, value in zip(self._names(factors[0]), column.values[1:], strict=True):
+                yield Term(name=name, column=column.name, value=value, reference=column.values[0])
+
+    def _names(self, factor: Factor) -> list[str]:
+        if factor.knots:
+            return [f"spline({factor.column}){number}" for number in range(1, len(factor.knots))]
+        values = self._declared[factor.column].values
+        return [factor.column] if values is None else [f"{factor.column}={value}" for value in values[1:]]
+
+    def _basis(self, factor: Factor, values: Floats) -> list[Floats]:
+        if factor.knots:
+            return _spline(values, factor.knots)
+        levels = self._declared[factor.column].values
+        return [values] if levels is None else [1.0 * (values == index) for index in range(1, len(levels))]
+
+
+def _spline(x: Floats, knots: Sequence[float]) -> list[Floats]:
+    """The restricted cubic spline in Harrell's basis: x itself, and cubic lines that are linear beyond the outer knots,
+    divided by the square of the distance of these knots."""
+    *inner, before_last, last = knots
+    *cubes, of_before_last, of_last = (np.maximum(x - knot, 0) ** 3 for knot in knots)
+    lines = (
+        cube - (of_before_last * (last - knot) - of_last * (before_last - knot)) / (last - before_last)
+        for knot, cube in zip(inner, cubes, strict=True)
+    )
+    return [x, *(line / (last - knots[0]) ** 2 for line in lines)]

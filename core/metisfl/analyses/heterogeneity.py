@@ -1,0 +1,97 @@
+"""How much the sites' own estimates differ, by DerSimonian and Laird (Controlled Clinical Trials 7:177, 1986). Pure.
+
+No site sends its estimates. Three sums follow the model's: the sites that have an estimate, the moments of the
+estimates, and those with the weights of the random-effects model. The question's `heterogeneity` counts them.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from metisfl.analyses.built_in import MIN_SITES, Floats, counts_sites, listed, presence
+from metisfl.analyses.distributions import Z95, chi_square_p
+from metisfl.analyses.interface import Arrays, Question
+from metisfl.api.analyses import Heterogeneity, Problem, ProblemReason, RegressionResult
+from metisfl.disclosure import sites
+
+_SITES, _MOMENTS, _RANDOM = range(3)
+
+LEAST_SITES = 4
+"""The sums are six equations, which give the estimates and the errors of three sites."""
+
+
+def contribute(own: Floats, question: Question) -> dict[str, ArrayLike]:
+    """`own`: shape (2, terms), the site's estimates and standard errors, with NaN for those that it lacks."""
+    shape = own.shape[1:]
+    estimates, errors = own / question.checked("error_units", shape, 1e-100)
+    has = (errors > 1e-12) & (errors < 1e12) & (np.abs(estimates) < 1e15)
+    sums: dict[str, ArrayLike] = {"estimates": has, **presence(question, estimates=has)}
+    if (stage := int(question.checked("heterogeneity", (), _SITES, _RANDOM))) == _SITES:
+        return sums
+    has = has & (question.checked("compared", shape, 0, 1) != 0)
+    b, variances = np.where(has, estimates, 0), np.where(has, errors**2, np.inf)
+    w = 1 / variances
+    sums["fixed"] = np.array([w, w * b, w * b * b, w * w])
+    if stage == _RANDOM:
+        w = 1 / (variances + question.checked("tau_squared", shape, 0))
+        sums["random"] = np.array([w, w * b])
+    return sums
+
+
+def advance(question: Question, totals: Arrays, result: RegressionResult) -> Question | RegressionResult:
+    """`result`: the model, with its terms."""
+    terms = [term for term in result.terms if term.column or term.entry]
+    if "heterogeneity" not in question:
+        units = [2.0 ** round(math.log2(max(term.standard_error or 1, 1e-90))) for term in terms]
+        return question.replace(heterogeneity=_SITES, error_units=units)
+    counts, few = totals["estimates"], np.zeros(len(terms), np.bool_)
+    if counts_sites(question):
+        few = sites.are_few(totals[f"{sites.PREFIX}estimates"], _least(question))
+    estimated = np.array([term.estimate is not None for term in terms])
+    compared = estimated & (counts > 1) & ~few
+    if compared.any() and question["heterogeneity"] == _SITES:
+        return question.replace(heterogeneity=_MOMENTS, compared=compared)
+    w, wb, wbb, ww = np.where(compared, totals.get("fixed", np.ones((4, 1))), 1.0)
+    q = np.maximum(wbb - wb**2 / w, 0)
+    tau_squared = np.maximum(q - (counts - 1), 0) / np.maximum(w - ww / w, 1e-50) * compared
+    if compared.any() and question["heterogeneity"] == _MOMENTS:
+        return question.replace(heterogeneity=_RANDOM, tau_squared=tau_squared)
+    found = []
+    for at in np.flatnonzero(compared):
+        unit, freedom, (weight, weighted) = question["error_units"][at], int(counts[at]) - 1, totals["random"][:, at]
+        estimate, error = unit * weighted / weight, unit / math.sqrt(weight)
+        values = {"estimate": estimate, "lower": estimate - Z95 * error, "upper": estimate + Z95 * error}
+        ratios = zip(("ratio", "ratio_lower", "ratio_upper"), values.values(), strict=True)
+        fields = {
+            "q": q[at],
+            "p": chi_square_p(q[at], freedom),
+            "i_squared": 100 * (1 - freedom / max(q[at], freedom)),
+            "tau_squared": tau_squared[at] * unit**2,
+            "fixed_estimate": unit * wb[at] / w[at],
+            "fixed_standard_error": unit / math.sqrt(w[at]),
+            "standard_error": error,
+            **values,
+            **{name: math.exp(value) for name, value in ratios if result.ratio_name and value < 709},
+        }
+        found.append(Heterogeneity(term=terms[at].name, sites=freedom + 1, **fields))
+    problems = list(result.problems)
+    if names := [terms[at].name for at in np.flatnonzero(estimated & few & (counts > 1))]:
+        message = (
+            f"no heterogeneity for {listed(names)}: fewer than {_least(question)} sites have an estimate, so their "
+            "estimates could be solved from the sums; ask these sites to set showOwnSums"
+        )
+        problems.append(Problem(reason=ProblemReason.FEW_SITES, message=message, terms=names))
+    if names := [terms[at].name for at in np.flatnonzero(estimated & (counts < max(totals["sites_with_rows"], 2)))]:
+        message = (
+            f"the heterogeneity of {listed(names)} leaves out sites without an estimate of their own, and needs two "
+            "that have one; at such a site, a term is constant or predicts the outcome, or minCount allows no model"
+        )
+        problems.append(Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names))
+    return result.model_copy(update={"heterogeneity": found, "problems": problems})
+
+
+def _least(question: Question) -> int:
+    return max(int(question[MIN_SITES]), LEAST_SITES)

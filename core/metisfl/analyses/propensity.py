@@ -1,0 +1,191 @@
+"""An analysis whose rows are weighted by an earlier logistic model of the treatment.
+
+Each question has that model's coefficients, from which a site computes its weights. If the model has site intercepts,
+the site solves for its own again. A weighted table of the model's columns comes first. It gives the balance, and tells
+whether a few rows carry a treatment group. The questions of the analysis itself follow, and keep the table's findings
+in `balance`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import compress
+from typing import Any
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Floats, listed, named
+from metisfl.analyses.design import Design
+from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows
+from metisfl.analyses.site_effects import logistic_intercept
+from metisfl.analyses.weighted_table import WeightedTable
+from metisfl.api.analyses import (
+    AnalysisResult,
+    Balance,
+    Problem,
+    ProblemReason,
+    RegressionResult,
+    SurvivalResult,
+    TableResult,
+    Weighting,
+)
+from metisfl.spec.analyses import AnalysisSpec, AnalysisType, Estimand, Sites
+from metisfl.spec.table import ColumnType
+
+_IMBALANCE = 0.1
+"""The usual limit of a standardised difference."""
+
+_SMALLEST_WEIGHT = 1e-12
+"""Its square is still added exactly."""
+
+
+class Weighted(BuiltIn):
+    def __init__(self, inner: BuiltIn, model: AnalysisSpec) -> None:
+        super().__init__(inner.spec, inner.table, inner.masked)
+        assert self.spec.weights is not None
+        self._inner, self._options, self._treatment = inner, self.spec.weights, named(model.outcome)
+        self._design = Design(model.terms or (), self.declared)
+        self._has_site_intercepts = model.sites is Sites.INTERCEPTS
+        self._arms = self.declared[self._treatment].values or ["0", "1"]
+        columns = [
+            each.model_copy(update={"type": ColumnType.CATEGORY, "values": self._arms})
+            if each.name == self._treatment
+            else each
+            for each in self.table.columns
+        ]
+        entry = AnalysisSpec(
+            name=self.spec.name, type=AnalysisType.TABLE, by=self._treatment, columns=model.variables(self.table)
+        )
+        self._balance = WeightedTable(entry, self.table.model_copy(update={"columns": columns}), self.masked)
+        self._of_model = model.reads(self.table)
+        self.columns = list(dict.fromkeys([*inner.columns, *self._of_model]))
+        inner.also_required = self._of_model
+        self._balance.also_required = self.required
+
+    @property
+    def required(self) -> list[str]:
+        return list(dict.fromkeys([*self._inner.required, *self._of_model]))
+
+    def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
+        model = results.get(self._options.from_)
+        estimates = [term.estimate for term in model.terms] if isinstance(model, RegressionResult) else []
+        known = [0.0] * self._has_site_intercepts + [each for each in estimates if each is not None]
+        return Question(propensity=known) if len(known) == len(self._design.terms) + 1 else Question()
+
+    def check(self, rows: Rows, min_count: int) -> None:
+        if len(np.unique(self.events(rows, self._treatment))) == 1 and self._has_site_intercepts:
+            raise AnalysisError(
+                f"all rows of a site have the same '{self._treatment}', so weights cannot balance them; leave out the "
+                f"site, or remove the site intercepts from analysis '{self._options.from_}'"
+            )
+        self._inner.check(rows, min_count)
+
+    def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        if "propensity" not in question:
+            return {}
+        beta = question.checked("propensity", (len(self._design.terms) + 1,)).astype(np.float64)
+        if rows.cache.get("propensity") != beta.tolist():
+            weights = self._weights(rows, beta)
+            bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
+            own, of_balance = (replace(rows, cache={}, weights=bounded) for _ in range(2))
+            if not self.masked:
+                self._inner.check(own, self.table.min_count)
+                self._balance.check(of_balance, self.table.min_count)
+            flags = [(weights > bounded).any(), (rows.complete(*self._of_model) & ~self.used(rows)).any()]
+            rows.cache.update(propensity=beta.tolist(), weighted=(own, of_balance, np.array(flags)))
+        own, of_balance, flags = rows.cache["weighted"]
+        if "balance" in question:
+            return self._inner.contribute(own, question)
+        return {**self._balance.contribute(of_balance, question), "weight_flags": flags}
+
+    def step(self, question: Question, totals: Arrays) -> Question | Result:
+        if "propensity" not in question:
+            message = f"there are no weights, and so no result: analysis '{self._options.from_}' lacks an estimate"
+            return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
+        if "balance" not in question:
+            table = self._balance.step(question, totals)
+            return table if isinstance(table, Question) else self._after_balance(question, totals, table)
+        result = self._inner.step(question, totals)
+        if isinstance(result, Question | dict):
+            return result
+        weighting = self._weighting(question)
+        problems = [*result.problems, *self._problems(question, weighting)]
+        return result.model_copy(update={"weighting": weighting, "problems": problems})
+
+    def _weights(self, rows: Rows, beta: Floats) -> Floats:
+        treated = self.events(rows, self._treatment) == 1
+        eta = np.full(len(treated), beta[0])
+        for coefficient, line in zip(beta[1:], self._design.lines(lambda name: self.values(rows, name)), strict=True):
+            eta += coefficient * line
+        if self._has_site_intercepts and len(eta):
+            eta += logistic_intercept(eta, 1.0 * treated, np.ones(len(eta)))
+        against = np.exp(np.where(treated, -eta, eta).clip(-200, 200))  # The odds of the treatment that it did not get.
+        if self._options.estimand is Estimand.ATT:
+            return np.where(treated, 1.0, against)
+        return np.asarray(against / (1 + against) if self._options.estimand is Estimand.OVERLAP else 1 + against)
+
+    def _after_balance(self, question: Question, totals: Arrays, table: TableResult) -> Question | Result:
+        if any(group.weight is None for group in table.groups):
+            message = (
+                f"there is no result: a group of '{self._treatment}' is at too few sites, or its effective number of "
+                f"rows is below {self.table.min_count}; lower weights.max, or use the estimand Overlap"
+            )
+            return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
+        lines = (line for line in table.characteristics if line.kind != "Missing")
+        differences = [(line.standardised_difference, line.weighted_difference) for line in lines]
+        return self._inner.first().replace(
+            **{name: question[name] for name in ("propensity", MIN_SITES) if name in question},
+            balance=np.array(differences, np.float64),
+            arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
+            weight_flags=totals["weight_flags"] > 0,
+        )
+
+    def _weighting(self, question: Question) -> Weighting:
+        rows, weights, effective = question["arms"].T
+        lines = [(each.name, value) for each in self._balance.variables for value in each.values or (None,)]
+        known = ([None if math.isnan(each) else each for each in pair] for pair in question["balance"].tolist())
+        return Weighting(
+            model=self._options.from_,
+            estimand=self._options.estimand.value,
+            treatment=self._treatment,
+            mean_weight=weights.sum() / rows.sum(),
+            effective_rows=weights.sum() ** 2 / (weights**2 / effective).sum(),
+            effective_untreated=effective[0],
+            effective_treated=effective[1],
+            balance=[
+                Balance(column=column, value=value, before=before, after=after)
+                for (column, value), (before, after) in zip(lines, known, strict=True)
+            ],
+        )
+
+    def _problems(self, question: Question, weighting: Weighting) -> Iterator[Problem]:
+        messages = (
+            f"some weights were lowered to weights.max ({self._options.largest}), which leaves some confounding; the "
+            "groups may not overlap, so consider the estimand Overlap",
+            f"analysis '{self._options.from_}' has rows that this one leaves out, so the weights were fitted to other "
+            "rows; set table.analysedRows to Complete",
+        )
+        reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS)
+        for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):
+            yield Problem(reason=reason, message=message)
+        if names := list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE)):
+            message = (
+                f"after weighting, the groups of '{self._treatment}' still differ in {listed(names)} by more than "
+                f"{_IMBALANCE} standard deviations; add splines or interactions to analysis '{self._options.from_}'"
+            )
+            yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
+
+    def _without_result(self, problems: list[Problem]) -> AnalysisResult:
+        spec = self.spec
+        fields: dict[str, Any] = {"problems": problems, "min_count": self.table.min_count}
+        match spec.type:
+            case AnalysisType.TABLE:
+                return TableResult(by=spec.by, **fields)
+            case AnalysisType.KAPLAN_MEIER:
+                step = float(spec.step_of_time)
+                return SurvivalResult(time=named(spec.time), event=named(spec.event), time_step=step, **fields)
+        fields |= {"type": spec.type.value, "family": spec.family}
+        return RegressionResult(method="Weighted regression", outcome=named(spec.outcome or spec.event), **fields)

@@ -1,0 +1,70 @@
+"""A Glm with an intercept for each site, and whether a pooled Glm needs them. Pure.
+
+A site eliminates its own intercept from its sums, so the controller gets sums of the other terms only.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from metisfl.analyses import newton
+from metisfl.analyses.built_in import Floats, symmetric, triangle
+from metisfl.analyses.distributions import chi_square_p
+from metisfl.analyses.interface import Arrays
+
+_SIGNIFICANT = 0.01
+_SHIFT = 0.5
+"""In standard errors. With such a bias, 8 % of the intervals miss the true value instead of 5 %."""
+
+
+def within_site(score: Floats, information: Floats) -> tuple[Floats, Floats, Floats]:
+    """The score and the information of the profile likelihood, without the first term, which is the intercept; and the
+    weighted means at which this centres the other terms."""
+    means = information[0, 1:] / information[0, 0] if information[0, 0] > 0 else np.zeros(len(score) - 1)
+    return score[1:] - means * score[0], information[1:, 1:] - np.outer(means, information[0, 1:]), means
+
+
+def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
+    """The one with which the expected events equal the observed ones. The rows must have both outcomes."""
+    events = float(weights @ outcome)
+    odds = math.log(events / float(weights @ (1 - outcome)))
+    low, high, intercept = odds - float(eta.max()), odds - float(eta.min()), odds - float(eta.mean())
+    for _ in range(200):
+        risks = 0.5 + 0.5 * np.tanh((eta + intercept) / 2)
+        excess, slope = events - float(weights @ risks), float((weights * risks) @ (1 - risks))
+        if abs(excess) <= 1e-8 * slope:
+            return intercept + excess / slope if slope else intercept
+        low, high = (intercept, high) if excess > 0 else (low, intercept)
+        following = intercept + excess / slope if slope else math.inf
+        intercept = following if low < following < high else (low + high) / 2
+    return intercept
+
+
+def pooling_sums(score: Floats, information: Floats) -> dict[str, ArrayLike]:
+    """A site's part of `confounded`, from its sums at the pooled estimate."""
+    own_score, own_information, _ = within_site(score, information)
+    has_rows = bool(information[0, 0] > 0)
+    return {
+        "within_score": own_score,
+        "within_information": triangle(own_information),
+        "site_excess": float(score[0] ** 2 / information[0, 0]) if has_rows else 0.0,
+        "strata": int(has_rows),
+    }
+
+
+def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np.bool_]:
+    """The terms whose estimates would move with site intercepts, if the score test finds that the sites differ. The
+    first step of Newton's method tells how far they would move. A term that is constant at each site is left out."""
+    found, score, information = np.zeros(len(fit.beta), np.bool_), totals["within_score"], totals["within_information"]
+    information = symmetric(information)
+    kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
+    if totals["strata"] < 2 or not dispersion > 0 or (covariance := newton.inverse(information, kept)) is None:
+        return found
+    shift = covariance @ score
+    statistic = (float(totals["site_excess"]) + float(shift @ score)) / dispersion
+    if chi_square_p(statistic, int(totals["strata"]) - 1) < _SIGNIFICANT:
+        found[1:] = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
+    return found & fit.kept & ~fit.unbounded

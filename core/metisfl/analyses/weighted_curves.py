@@ -1,0 +1,104 @@
+"""Kaplan-Meier curves of weighted rows, with robust errors and tests.
+
+A row's influence depends only on its weight, its group, its cell of time and its event. So Σw and Σw² of each such cell
+give the infinitesimal jackknife, which R's `survfit` uses, and the robust variance of the log-rank statistic. `sums`
+have the shape (…, 2, 2, cells): these two powers, of the censored rows and of the events.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Mapping
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from metisfl.analyses.built_in import Counts, Floats, effective_rows, named, triangle
+from metisfl.analyses.curves import Estimate, at_risk
+from metisfl.analyses.interface import Arrays, Question, Rows
+from metisfl.analyses.kaplan_meier import KaplanMeier
+from metisfl.api.analyses import SurvivalAt
+
+
+class WeightedKaplanMeier(KaplanMeier):
+    def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        unweighted, weights = super().contribute(rows, question), self.weights(rows)
+        cells = self.edges.searchsorted(self.values(rows, named(self.spec.time)))
+        events = self.events(rows, named(self.spec.event)).astype(np.intp)
+        sums = np.zeros((len(self.groups), 2, 2, len(self.edges)))
+        for power in (1, 2):
+            np.add.at(sums[:, power - 1], (self.group_of(rows), events, cells), weights**power)
+        excess, variance = _log_rank_sums(sums)
+        return {**unweighted, "weights": sums, "excess": excess, "variance": triangle(variance)}
+
+    def estimate(self, totals: Arrays, group: int, stride: int, chosen: list[int]) -> Estimate:
+        counts, sums = totals["counts"][group], totals["weights"][group]
+        return _WeightedEstimate(sums, counts, self.edges, stride, chosen, self.table.min_count)
+
+    def log_rank_sums(self, totals: Arrays) -> tuple[Floats, Floats]:
+        return _log_rank_sums(totals["weights"])
+
+    def judged_counts(self, totals: Arrays) -> tuple[Counts, Counts]:
+        sums = totals["weights"].sum(axis=-1).swapaxes(0, 1)
+        return effective_rows(sums.sum(axis=-1)), effective_rows(sums[..., 1])
+
+
+class _WeightedEstimate(Estimate):
+    """The rules on the number of events and of remaining rows also hold for their effective number. Numbers at risk
+    and of events count rows."""
+
+    def __init__(
+        self, sums: Floats, counts: Counts, edges: Floats, stride: int, chosen: list[int], min_count: int
+    ) -> None:
+        self._sums = sums
+        super().__init__(counts, edges, stride, chosen, min_count)
+
+    def _estimate(self, counts: Counts) -> tuple[Floats, Floats]:
+        weights, (lost, ended) = self._sums
+        risk, events = at_risk(weights), weights[1]
+        left = _after(weights.sum(axis=0)) + weights[0]
+        jump = _ratio(np.ones(len(left)), left)
+        drift = np.cumsum(_ratio(events, risk) * jump)
+        variance = np.cumsum(ended * (jump - drift) ** 2 + lost * drift**2) + _after(lost + ended) * drift**2
+        return np.cumprod(np.where(events > 0, _ratio(left, risk), 1)), np.sqrt(variance)
+
+    def _few_remain(self) -> NDArray[np.bool_]:
+        return super()._few_remain() | self._small(effective_rows(_after(self._sums.sum(axis=1))))
+
+    def _shown_cells(self) -> list[int]:
+        events, shown = self._sums[:, 1], list[int]()
+        for cell in sorted(super()._shown_cells(), key=lambda each: each not in self._chosen):
+            at = bisect_left(shown, cell)
+            start, end = shown[at - 1] + 1 if at else 0, shown[at] + 1 if at < len(shown) else None
+            sides = np.array([events[:, start : cell + 1].sum(axis=1), events[:, cell + 1 : end].sum(axis=1)])
+            if not self._small(effective_rows(sides.T)).any():
+                shown.insert(at, cell)
+        return shown
+
+    def _at_chosen(self, cell: int) -> SurvivalAt:
+        """Without the bounds that hold only if all rows have the same weight."""
+        unknown = [] if self._shows_events else ["at_risk_least", "at_risk_most"]
+        unknown += [] if any(each > cell for each in self._shown) else ["survival_least", "survival_most"]
+        return super()._at_chosen(cell).model_copy(update=dict.fromkeys(unknown))
+
+
+def _log_rank_sums(sums: Floats) -> tuple[Floats, Floats]:
+    """Weighted observed less expected events of each group, and their robust covariance. `sums`: of all groups."""
+    risk, events = at_risk(sums[:, 0]), sums[:, 0, 1]
+    shares, hazard = _ratio(risk, risk.sum(axis=0)), _ratio(events.sum(axis=0), risk.sum(axis=0))
+    variance = np.zeros((len(sums), len(sums)))
+    for own, (lost, ended) in zip(np.eye(len(sums)), sums[:, 1], strict=True):
+        expected = np.cumsum(hazard * (surprise := own[:, None] - shares), axis=1)
+        variance += (expected * lost) @ expected.T + ((surprise - expected) * ended) @ (surprise - expected).T
+    return (events - risk * hazard).sum(axis=1), variance
+
+
+def _after(values: Floats) -> Floats:
+    """The sum of the later cells, which is exactly 0 after the last row."""
+    later = np.zeros_like(values)
+    later[..., :-1] = values[..., :0:-1].cumsum(axis=-1)[..., ::-1]
+    return later
+
+
+def _ratio(part: Floats, whole: Floats) -> Floats:
+    return np.asarray(np.divide(part, whole, out=np.zeros_like(part), where=whole > 0))

@@ -1,0 +1,115 @@
+"""A baseline table before and after weighting. One more sum has the weighted moments of the cells that are shown."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from metisfl.analyses.across_groups import standardised_difference
+from metisfl.analyses.baseline import Table
+from metisfl.analyses.built_in import Floats, effective_rows, listed, power_sums
+from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
+from metisfl.api.analyses import Cell, Characteristic, Problem, ProblemReason, TableResult
+from metisfl.disclosure import values as rules
+from metisfl.disclosure.counts import hidden_parts
+
+
+class WeightedTable(Table):
+    """The question's `weighed` has the shape (2, numbers, groups): the means and deviations that the table shows, with
+    a deviation of -1 for the others."""
+
+    def check(self, rows: Rows, min_count: int) -> None:
+        super().check(rows, min_count)
+        if not self.masked:
+            refuse_small(effective_rows(self._weight_sums(rows, 0, 1)), min_count, "effective rows in a group")
+
+    def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
+        sums = dict(super().contribute(rows, question))
+        if "weighed" not in question:
+            return sums
+        shape = (len(self.numbers), len(self.groups))
+        means, deviations = question.checked("weighed", (2, *shape))
+        group, weights = self.group_of(rows), self.weights(rows)
+        moments, cells = np.zeros((*shape, 5)), np.zeros((*shape, rules.CELLS), np.int64)
+        for number, column in enumerate(self.numbers):
+            values = self.values(rows, column.name)
+            for at in np.flatnonzero(deviations[number] >= 0):
+                chosen = (group == at) & ~np.isnan(values)
+                w, z = weights[chosen], (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
+                moments[number, at] = *power_sums(w), *power_sums(w * z), w @ (z * z)
+                cells[number, at] = rules.histogram(w * z)
+        for column in self.variables:
+            if column.values:
+                levels = np.nan_to_num(self.values(rows, column.name), nan=len(column.values)).astype(np.intp)
+                sums[f"weights of {column.name}"] = self._weight_sums(rows, levels, len(column.values) + 1)
+        return sums | {"weights": self._weight_sums(rows, 0, 1), "weighted_moments": moments, "weighted_cells": cells}
+
+    def step(self, question: Question, totals: Arrays) -> Question | TableResult:
+        result = super().step(question, totals)
+        if isinstance(result, Question):
+            return result
+        if "weighed" not in question:
+            known = [
+                (cell.mean, cell.deviation) if cell.deviation is not None and not cell.rounded else (0.0, -1.0)
+                for line in result.characteristics
+                if line.kind == "Number"
+                for cell in line.cells
+            ]
+            return question.replace(weighed=np.array(known).T.reshape(2, len(self.numbers), len(self.groups)))
+        (weights, squares), sizes = totals["weights"][..., 0], effective_rows(totals["weights"][..., 0])
+        groups = [
+            group.model_copy(update={"weight": float(weight), "effective_rows": float(weight**2 / square)})
+            if group.rows and size >= self.table.min_count
+            else group
+            for group, weight, square, size in zip(result.groups, weights, squares, sizes, strict=True)
+        ]
+        lines, names = [], []
+        for line in result.characteristics:
+            cells = [
+                Cell() if group.weight is None else self._weighted(result, line, at, question, totals)
+                for at, group in enumerate(groups)
+            ]
+            pairs = zip(line.cells, cells, strict=True)
+            if line.kind != "Missing" and any(own.count and weighted == Cell() for own, weighted in pairs):
+                names.append(line.column)
+            difference = standardised_difference(line.model_copy(update={"cells": cells}), groups)
+            lines.append(line.model_copy(update={"weighted_cells": cells, "weighted_difference": difference}))
+        problems = list(result.problems)
+        if names := list(dict.fromkeys(names)):
+            message = (
+                f"some weighted cells of {listed(names)} are hidden: fewer than {self.table.min_count} rows would "
+                "make them up; lower weights.max, or use the estimand Overlap"
+            )
+            problems.append(Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names))
+        return result.model_copy(update={"groups": groups, "characteristics": lines, "problems": problems})
+
+    def _weighted(self, result: TableResult, line: Characteristic, at: int, question: Question, totals: Arrays) -> Cell:
+        column, min_count = self.declared[line.column], self.table.min_count
+        if column.values:
+            sums = totals[f"weights of {column.name}"][:, at]
+            hidden = np.zeros(len(column.values) + 1, np.bool_)
+            own = [each.cells[at].count is None for each in result.characteristics if each.column == line.column]
+            hidden[: len(own)] = own
+            if (self.small(sizes := effective_rows(sums)) & ~hidden).any():
+                hidden = hidden_parts(sizes, min_count, hidden)
+            level = -1 if line.value is None else column.values.index(line.value)
+            return Cell() if hidden[level] else Cell(percent=100 * sums[0, level] / sums[0].sum())
+        mean, deviation = question["weighed"][:, number := self.numbers.index(column), at]
+        moments, cells = totals["weighted_moments"][number, at], totals["weighted_cells"][number, at]
+        if line.kind == "Missing" or deviation < 0 or effective_rows(moments[:2]) < max(min_count, 2):
+            return Cell()
+        if rules.exceptions(cells, rules.squares_of(cells.sum(), moments[2:4]), min_count):
+            return Cell()
+        w, ww, wz, _, wzz = moments.tolist()
+        # Austin and Stuart, Statistics in Medicine 34:3661, 2015.
+        variance = max(wzz - wz * wz / w, 0) / (w - ww / w)
+        return Cell(mean=mean + deviation * wz / w, deviation=deviation * math.sqrt(variance))
+
+    def _weight_sums(self, rows: Rows, levels: ArrayLike, width: int) -> Floats:
+        """Shape (2, groups, width): Σw and Σw²."""
+        cells, weights = self.group_of(rows) * width + np.asarray(levels), self.weights(rows)
+        sums = [np.bincount(cells, weights**power, len(self.groups) * width) for power in (1, 2)]
+        return np.array(sums, np.float64).reshape(2, -1, width)

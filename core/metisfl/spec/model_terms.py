@@ -1,0 +1,84 @@
+"""The entries of a regression's `terms`: a column, `spline(column, knot, …)`, or an interaction of these, `a:b`."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import NamedTuple, TypeAlias
+
+from metisfl.spec.table import ColumnSpec
+
+_MAX_FACTORS = 3
+_FEWEST_KNOTS, _MOST_KNOTS = 3, 7
+_FACTOR = re.compile(
+    r"\s*(?:spline\(\s*(?P<splined>`[^`]+`|[^,`]+?)\s*,(?P<knots>[^()]*)\)|(?P<plain>`[^`]+`|[^:`]+?))\s*(?::(?=.)|$)"
+)
+
+
+class Factor(NamedTuple):
+    """A column, or with `knots` its restricted cubic spline."""
+
+    column: str
+    knots: tuple[float, ...] = ()
+
+    def width(self, declared: Mapping[str, ColumnSpec]) -> int:
+        """The number of its coefficients."""
+        return len(self.knots or declared[self.column].values or "01") - 1
+
+
+Factors: TypeAlias = tuple[Factor, ...]
+
+
+def factors_of(term: str, names: Collection[str]) -> Factors:
+    """A term that is one of the declared `names`, or that has another form, is the name of one column."""
+    factors, position = [], 0
+    while term not in names and (match := _FACTOR.match(term, position)):
+        try:
+            knots = tuple(map(float, match["knots"].split(","))) if match["splined"] else ()
+        except ValueError:
+            break
+        factors.append(Factor((match["splined"] or match["plain"]).strip("`"), knots))
+        if (position := match.end()) == len(term):
+            return tuple(factors)
+    return (Factor(term),)
+
+
+def is_plain(factors: Factors) -> bool:
+    return len(factors) == 1 and not factors[0].knots
+
+
+def width_of(factors: Factors, declared: Mapping[str, ColumnSpec]) -> int:
+    return math.prod(each.width(declared) for each in factors)
+
+
+def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator[str]:
+    """All columns of the terms must be declared."""
+    parsed = [factors_of(term, declared) for term in terms]
+    seen = set[frozenset[str]]()
+    for term, factors in zip(terms, parsed, strict=True):
+        columns = frozenset(each.column for each in factors)
+        if len(columns) < len(factors) or (len(factors) == 1 and columns in seen):
+            yield f"it uses the column '{factors[0].column}' twice"
+        elif columns in seen:
+            yield f"'{term}' has the same columns as an earlier interaction"
+        seen.add(columns)
+        if len(factors) > _MAX_FACTORS:
+            yield f"'{term}' has {len(factors)} columns, and an interaction may have {_MAX_FACTORS}"
+        for factor in factors:
+            yield from _spline_faults(term, factor, declared[factor.column])
+            # Without that term, R and patsy use another coding, so the same formula would mean another model.
+            rest = set(factors) - {factor}
+            if rest and not declared[factor.column].is_number and rest not in map(set, parsed):
+                yield f"'{term}' compares the values of '{factor.column}', so terms must also have it without that column"
+
+
+def _spline_faults(term: str, factor: Factor, column: ColumnSpec) -> Iterator[str]:
+    if not (knots := factor.knots):
+        return
+    if not column.is_number:
+        yield f"'{term}' needs a column of type Number, and '{column.name}' is a category"
+    ascend = all(abs(knot) < 1e20 for knot in knots) and all(b - a > 1e-20 for a, b in pairwise(knots))
+    if not (_FEWEST_KNOTS <= len(knots) <= _MOST_KNOTS and ascend):
+        yield f"'{term}' needs {_FEWEST_KNOTS} to {_MOST_KNOTS} knots in ascending order"

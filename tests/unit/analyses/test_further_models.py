@@ -1,0 +1,328 @@
+"""Interactions, splines, site intercepts, heterogeneity, clusters, weights and shared baselines, against statsmodels and
+lifelines on the pooled rows."""
+
+import numpy as np
+import pandas as pd
+import pytest
+import statsmodels.api as sm
+import statsmodels.formula.api as smf
+from lifelines import CoxPHFitter, KaplanMeierFitter
+from scipy.special import expit
+from statsmodels.stats.meta_analysis import combine_effects
+
+from metisfl.analyses.interface import AnalysisError
+from metisfl.display.analyses import analyses_lines
+from metisfl.local.results.tables import tables_of
+from metisfl.spec.analyses import AnalysisSpec
+from metisfl.spec.studies import problems
+from tests.unit.analyses.in_memory import patients, reasons, run, table_of
+
+GLM = {
+    "Binomial": {"type": "Glm", "family": "Binomial", "outcome": "ill"},
+    "Poisson": {"type": "Glm", "family": "Poisson", "outcome": "falls", "exposure": "days"},
+    "Gaussian": {"type": "Glm", "family": "Gaussian", "outcome": "pressure"},
+}
+COX = {"type": "Cox", "time": "time", "event": "died"}
+PROPENSITY = {"type": "Glm", "family": "Binomial", "outcome": "arm", "terms": ["age", "stage"]}
+WEIGHTED = {"weights": {"from": "propensity"}, "propensity": PROPENSITY}
+FAMILIES = pytest.mark.parametrize("family", GLM)
+
+
+def cohort(count=1200, sites=4):
+    """Age and stage decide the treatment, and no times are tied."""
+    frame, random = patients(count, sites=sites), np.random.default_rng(1)
+    treated = random.random(count) < expit(0.05 * (frame.age - 60) + 0.4 * frame.stage.cat.codes - 0.3)
+    arm = pd.Categorical.from_codes(1 * treated, ["placebo", "drug"])
+    return frame.assign(arm=arm, drug=1.0 * treated, time=frame.time + random.random(count))
+
+
+def weights_of(frame, estimand="ATE", terms="age + stage"):
+    p = smf.logit(f"drug ~ {terms}", frame).fit(disp=0, tol=1e-12).predict()
+    return {"ATE": 1, "ATT": p, "Overlap": p * (1 - p)}[estimand] / np.where(frame.drug, p, 1 - p)
+
+
+def glm(frame, family, terms, weights=None, **errors):
+    formula, exposure = f"{GLM[family]['outcome']} ~ {terms}", frame.days if family == "Poisson" else None
+    if family == "Gaussian":
+        return smf.wls(formula, frame, weights=1.0 if weights is None else weights).fit(**errors)
+    model = smf.glm(formula, frame, family=getattr(sm.families, family)(), exposure=exposure, var_weights=weights)
+    return model.fit(start_params=model.fit().params, **errors)
+
+
+def assert_terms(result, estimates, errors):
+    """The last terms of the oracle."""
+    count = len(result.terms)
+    assert count
+    assert [term.estimate for term in result.terms] == pytest.approx(list(estimates)[-count:], abs=1e-6)
+    assert [term.standard_error for term in result.terms] == pytest.approx(list(errors)[-count:], abs=1e-6)
+
+
+def test_interactions_are_products_of_their_terms():
+    frame = cohort()
+    result = run(frame, min_sites=3, **GLM["Binomial"], terms=["arm", "stage", "arm:stage", "age", "age : arm"])
+    fit = glm(frame, "Binomial", "arm * stage + age * arm")
+    assert [term.name for term in result.terms[4:]] == [
+        "arm=drug:stage=II",
+        "arm=drug:stage=III",
+        "age",
+        "age:arm=drug",
+    ]
+    assert_terms(result, fit.params, fit.bse)
+
+
+def test_a_spline_spans_the_natural_cubic_splines_of_its_knots():
+    frame = cohort()
+    result = run(frame, **GLM["Gaussian"], terms=["dose", "spline(age, 45, 55, 65, 75)"])
+    fit = glm(frame, "Gaussian", "dose + cr(age, knots=[55, 65], lower_bound=45, upper_bound=75, constraints='center')")
+    assert (result.deviance, result.terms[1].estimate) == pytest.approx((fit.ssr, fit.params["dose"]))
+
+
+def test_a_declared_name_is_never_parsed_and_can_stand_in_backticks():
+    frame = cohort().rename(columns={"dose": "a:b"})
+    result = run(frame, **GLM["Gaussian"], terms=["a:b", "age", "`a:b`:age"])
+    assert [term.column for term in result.terms] == [None, "a:b", "age", None]
+
+
+@FAMILIES
+@pytest.mark.parametrize("errors", ["Model", "Robust", "Clustered"])
+def test_site_intercepts_equal_a_term_for_the_site(family, errors):
+    frame, options = cohort(), {"cov_type": "HC0"} if errors == "Robust" else {}
+    if errors == "Clustered":
+        frame["person"] = 1000 * frame.site + frame.index // 12
+        options = {"cov_type": "cluster", "cov_kwds": {"groups": frame.person, "use_correction": False}}
+    entry = GLM[family] | {"terms": ["arm", "age"], "sites": "Intercepts", "errors": errors}
+    result, fit = run(frame, min_sites=3, restarts=True, **entry), glm(frame, family, "C(site) + arm + age", **options)
+    assert_terms(result, fit.params, fit.bse)
+    assert result.log_likelihood == pytest.approx(fit.llf)
+    assert run(frame, masked=False, **entry).terms[0].estimate == pytest.approx(result.terms[0].estimate)
+
+
+def test_a_site_with_one_outcome_adds_nothing_and_hides_no_other_site():
+    frame, entry = cohort(), GLM["Binomial"] | {"terms": ["arm", "age"], "sites": "Intercepts"}
+    frame.loc[frame.site == 0, "ill"] = 1.0
+    fit = glm(frame[frame.site > 0], "Binomial", "C(site) + arm + age")
+    assert_terms(run(frame, min_sites=3, **entry), fit.params, fit.bse)
+    frame.loc[frame.site == 1, "ill"] = 0.0
+    assert reasons(run(frame, min_sites=3, **entry)).keys() == {"FewSites"}
+
+
+@FAMILIES
+def test_a_term_that_is_constant_at_each_site_has_no_estimate_beside_intercepts(family):
+    frame = cohort().assign(beds=lambda each: 100.1 * each.site)
+    result = run(frame, **GLM[family], terms=["beds", "age"], sites="Intercepts")
+    assert reasons(result)["Collinear"] == ["beds"]
+
+
+@FAMILIES
+def test_a_pooled_model_says_when_the_sites_confound_it(family):
+    frame, entry = cohort(), GLM[family] | {"terms": ["age", "stage", "dose"]}
+    assert "SitesConfound" not in reasons(run(frame, **entry))
+    frame.loc[frame.site == 3, ["ill", "falls", "pressure"]] = [1, 3, 150]
+    assert "age" in reasons(run(frame, **entry))["SitesConfound"]
+    assert "SitesConfound" not in reasons(run(frame, min_sites=None, **entry))
+
+
+@pytest.mark.parametrize("entry", [GLM["Binomial"], GLM["Gaussian"], COX], ids=["logistic", "linear", "cox"])
+def test_heterogeneity_is_that_of_the_sites_own_fits(entry):
+    frame, entry = cohort(), entry | {"terms": ["dose", "age"]}
+    frame.loc[frame.site == 0, "dose"] *= -1
+    frame.loc[frame.site == 1, "dose"] /= 5
+    own = [run(part, **entry).terms[-2] for _, part in frame.groupby("site")]
+    expected = combine_effects(*np.array([(each.estimate, each.standard_error**2) for each in own]).T, method_re="dl")
+    result = run(frame, min_sites=3, restarts=True, **entry, heterogeneity=True)
+    found = result.heterogeneity[0]
+    assert (found.sites, found.q, found.i_squared / 100) == pytest.approx((4, expected.q, expected.i2))
+    assert (found.tau_squared, found.estimate) == pytest.approx((expected.tau2, expected.mean_effect_re))
+    assert found.standard_error == pytest.approx(expected.sd_eff_w_re)
+    assert "I²" in "".join(analyses_lines({"it": result}))
+    assert tables_of({"it": result})["it_heterogeneity"][0]["iSquared"] == found.i_squared
+
+
+def test_under_masks_the_estimates_of_three_sites_are_not_summed_without_consent():
+    frame, entry, log = cohort(), GLM["Binomial"] | {"terms": ["age"], "heterogeneity": True}, []
+    frame.loc[frame.site == 0, "ill"] = 1.0
+    assert {"FewSites", "SitesWithoutEstimate"} <= reasons(run(frame, min_sites=3, log=log, **entry)).keys()
+    assert not any("fixed" in totals for _, totals in log)
+    assert run(frame, min_sites=3, consenting=range(4), **entry).heterogeneity[0].sites == 3
+
+
+def _cox(frame, **options):
+    columns = ["drug", "age", "time", "died", "site", *(options[each] for each in options if each.endswith("_col"))]
+    precise = {"precision": 1e-12, "r_precision": 1e-16}
+    return CoxPHFitter().fit(frame[columns], "time", "died", strata=["site"], fit_options=precise, **options)
+
+
+def test_cox_with_clusters_and_with_weights():
+    frame = cohort(500)
+    fit = _cox(frame.assign(w=weights_of(frame)), weights_col="w", robust=True)
+    assert_terms(run(frame, **COX, terms=["arm", "age"], **WEIGHTED), fit.params_, fit.standard_errors_)
+    frame["person"] = 1000 * frame.site + frame.index // 12
+    fit = _cox(frame, cluster_col="person")
+    assert_terms(run(frame, **COX, terms=["arm", "age"], errors="Clustered"), fit.params_, fit.standard_errors_)
+
+
+@pytest.mark.parametrize("options", [{}, {"errors": "Robust"}, {"baseline": {"cuts": ["50", "150", "300"]}}])
+def test_the_test_of_proportional_hazards_finds_an_effect_that_changes(options):
+    frame, entry = patients(1200), COX | {"terms": ["arm", "stage", "age", "dose"]} | options
+    assert "NotProportional" not in reasons(run(frame, **entry))
+    frame["time"] = frame.time.where(frame.arm == "drug", np.sqrt(frame.time * 150))
+    result = run(frame, **entry)
+    assert "arm" in reasons(result)["NotProportional"]
+    assert [test.degrees_of_freedom for test in result.proportional_hazards] == [1, 2, 1, 1, 5]
+    assert "proportional hazards" in "".join(analyses_lines({"it": result}))
+    assert len(tables_of({"it": result})["it_tests"]) == 5
+
+
+def test_the_test_of_proportional_hazards_is_the_score_test_of_a_trend():
+    frame = cohort(300, sites=1)
+    result = run(frame, **COX, terms=["age"])
+    curve = KaplanMeierFitter().fit(frame.time, frame.died)
+    score, information = np.zeros(2), np.zeros((2, 2))
+    for _, event in frame[frame.died == 1].iterrows():
+        ages, trend = frame.age[frame.time >= event.time], np.array([1, curve.predict(event.time - 1e-9)])
+        hazards = np.exp(result.terms[0].estimate * ages)
+        mean = np.average(ages, weights=hazards)
+        score += trend * (event.age - mean)
+        information += np.outer(trend, trend) * np.average((ages - mean) ** 2, weights=hazards)
+    assert result.proportional_hazards[-1].chi_square == pytest.approx(
+        score @ np.linalg.solve(information, score), 1e-5
+    )
+
+
+@pytest.mark.parametrize("errors", ["Model", "Robust"])
+def test_a_shared_baseline_is_a_poisson_model_of_the_pieces(errors):
+    frame, edges = patients(), [0, 100, 250, np.inf]
+    pieces = pd.concat(
+        frame[frame.time > start].assign(
+            piece=str(start),
+            days=lambda each, start=start, end=end: each.time.clip(upper=end) - start,
+            falls=lambda each, end=end: each.died * (each.time <= end),
+        )
+        for start, end in zip(edges, edges[1:], strict=False)  # noqa: RUF007
+    ).reset_index()
+    robust = {"cov_type": "cluster", "cov_kwds": {"groups": pieces["index"], "use_correction": False}}
+    fit = glm(pieces, "Poisson", "piece + arm + age", **robust if errors == "Robust" else {})
+    result = run(frame, min_sites=3, **COX, terms=["arm", "age"], baseline={"cuts": ["100", "250"]}, errors=errors)
+    assert_terms(result, fit.params, fit.bse)
+    assert "SitesConfound" not in reasons(result)
+
+
+def test_an_external_control_arm_is_confounded_and_needs_consent_under_masks():
+    frame, entry = patients(), COX | {"terms": ["arm", "age"], "baseline": {"cuts": ["100"]}}
+    frame["site"] = frame.site.where(frame.arm == "placebo", 4)
+    assert reasons(run(frame, min_sites=3, **entry)).keys() == {"FewSites"}
+    assert reasons(run(frame, min_sites=3, consenting=[4], **entry))["SitesConfound"] == ["arm"]
+
+
+def test_each_piece_needs_events():
+    entry = COX | {"terms": ["age"], "baseline": {"cuts": ["100", "102"]}}
+    assert "the piece up to 102 has fewer than 11 events" in run(patients(), **entry).problems[0].message
+    with pytest.raises(AnalysisError, match="in a piece of the baseline"):
+        run(patients(), masked=False, **entry)
+
+
+@FAMILIES
+@pytest.mark.parametrize("estimand", ["ATE", "ATT", "Overlap"])
+@pytest.mark.filterwarnings("ignore:cov_type not fully supported")
+def test_weighted_models_have_robust_errors(family, estimand):
+    frame, weights = cohort(), {"from": "propensity", "estimand": estimand}
+    result = run(frame, min_sites=3, restarts=True, **GLM[family], terms=["arm"], **WEIGHTED | {"weights": weights})
+    w = weights_of(frame, estimand)
+    fit = glm(frame, family, "arm", w, cov_type="HC0")
+    assert_terms(result, fit.params, fit.bse)
+    assert result.weighting.effective_rows == pytest.approx(w.sum() ** 2 / (w @ w))
+
+
+@pytest.mark.parametrize("masked", [True, False])
+def test_a_weighted_table_has_the_balance_before_and_after(masked):
+    frame = cohort()
+    result = run(frame, masked=masked, type="Table", by="arm", columns=["age", "stage"], **WEIGHTED)
+    arms = [part for _, part in frame.assign(w=weights_of(frame)).groupby("drug")]
+    means = [np.average(each.age, weights=each.w) for each in arms]
+    variances = [np.cov(each.age, aweights=each.w) for each in arms]
+    age, first_stage = result.characteristics[:2]
+    assert [cell.mean for cell in age.weighted_cells] == pytest.approx(means)
+    assert first_stage.weighted_cells[1].percent == pytest.approx(
+        100 * np.average(arms[1].stage == "I", weights=arms[1].w)
+    )
+    balance = result.weighting.balance[0]
+    assert balance.after == pytest.approx(abs(means[0] - means[1]) / np.sqrt(np.mean(variances)))
+    assert balance.after < 0.1 < balance.before == age.standardised_difference
+    assert {"it_weighted", "it_weights", "it_balance"} <= tables_of({"it": result}).keys()
+    assert "SMD after" in "".join(analyses_lines({"it": result}))
+
+
+@pytest.mark.filterwarnings("ignore:It looks like your weights")
+def test_weighted_curves_have_the_errors_of_the_infinitesimal_jackknife():
+    frame = cohort(300).assign(time=lambda each: each.time.round())
+    result = run(frame, min_count=1, type="KaplanMeier", time="time", event="died", by="arm", times=["200"], **WEIGHTED)
+    treated, w = frame[frame.drug == 1], weights_of(frame)[frame.drug == 1]
+    times, died = treated.time.to_numpy(), treated.died.to_numpy()
+
+    def survival(w):
+        return np.prod([1 - w @ (died * (times == t)) / (w @ (times >= t)) for t in np.unique(times[times <= 200])])
+
+    influences = [(survival(w * (1 + 1e-6 * each)) - survival(w)) / 1e-6 for each in np.eye(len(w))]
+    (found,) = result.curves[1].at_times
+    assert found.survival == pytest.approx(KaplanMeierFitter().fit(times, died, weights=w).predict(200))
+    assert found.standard_error == pytest.approx(np.linalg.norm(influences), rel=1e-4)
+    cox = run(frame.assign(site=0), min_count=1, **COX, terms=["arm"], **WEIGHTED).terms[0]
+    assert result.log_rank.p == pytest.approx(cox.p, abs=0.02)
+
+
+def test_weights_can_come_from_a_model_with_site_intercepts():
+    frame, entry = cohort(), GLM["Gaussian"] | {"terms": ["arm"]} | WEIGHTED
+    frame = frame[(frame.site > 0) | (frame.drug == 1) | (frame.index % 3 == 0)].copy()
+    frame.loc[frame.site == 0, "pressure"] += 40
+    assert reasons(run(frame, **entry))["SitesConfound"] == ["arm=drug"]
+    entry["propensity"] = PROPENSITY | {"sites": "Intercepts"}
+    result = run(frame, min_sites=3, **entry)
+    fit = glm(frame, "Gaussian", "arm", weights_of(frame, terms="age + stage + C(site)"), cov_type="HC0")
+    assert_terms(result, fit.params, fit.bse)
+    assert "SitesConfound" not in reasons(result)
+    with pytest.raises(AnalysisError, match="all rows of a site have the same 'arm'"):
+        run(frame[(frame.site > 0) | (frame.drug == 1)], **entry)
+
+
+def test_with_clusters_the_left_out_rows_of_a_few_persons_are_not_counted():
+    frame = cohort().assign(person=lambda each: 1000 * each.site + each.index // 24)
+    frame.loc[:47, "dose"] = np.nan
+    result = run(frame, **GLM["Gaussian"], terms=["dose"], errors="Clustered")
+    assert result.rows_left_out is None
+    assert "rows of fewer than 11 persons" in result.problems[-1].message
+
+
+def test_a_result_names_the_faults_of_its_weights():
+    frame, entry = cohort(), GLM["Gaussian"] | {"terms": ["arm"]} | WEIGHTED
+    assert not run(frame, **entry).problems
+    assert {"WeightsCapped", "Imbalance"} <= reasons(
+        run(frame, **entry | {"weights": {"from": "propensity", "max": 1}})
+    ).keys()
+    assert "WeightsOfOtherRows" in reasons(run(frame.assign(pressure=frame.pressure.mask(frame.index < 50)), **entry))
+    assert reasons(run(frame.assign(age=frame.drug), **entry)).keys() == {"NoWeights"}
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [
+        ({"terms": ["age", "age:nothing"]}, "'nothing' is not the name"),
+        ({"terms": ["age:"]}, "'age:' is not the name"),
+        ({"terms": ["age", "age"]}, "twice"),
+        ({"terms": ["age", "spline(age, 1, 2, 3)"]}, "twice"),
+        ({"terms": ["age:dose", "dose:age"]}, "same columns"),
+        ({"terms": ["arm:age"]}, "without that column"),
+        ({"terms": ["age:dose:days:falls"]}, "may have 3"),
+        ({"terms": ["spline(age, 1, 3, 2)"]}, "ascending"),
+        ({"terms": ["spline(age, 1, 2, inf)"]}, "ascending"),
+        ({"terms": ["spline(stage, 1, 2, 3)"]}, "is a category"),
+        ({"errors": "Clustered"}, "requires table.person"),
+        ({"baseline": {"cuts": ["2", "2.0"]}}, "ascending"),
+        ({"sites": "Intercepts"}, "no fields of other types"),
+        ({"weights": {"from": "propensity"}, "where": "age > 50"}, "give both the same where"),
+        ({"weights": {"from": "it"}}, "an earlier Glm"),
+        ({"weights": {"from": "propensity"}, "errors": "Model"}, "too small with weights"),
+    ],
+)
+def test_mistakes_are_named(entry, message):
+    study = [AnalysisSpec(name="propensity", **PROPENSITY), AnalysisSpec(name="it", **COX | {"terms": ["age"]} | entry)]
+    assert message in "; ".join(problems(study, table_of(cohort(50))))
