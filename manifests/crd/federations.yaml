@@ -432,7 +432,9 @@ spec:
                       minItems: 1
                       type: array
                       description: 'Glm, Cox, BoostedTrees: the explaining columns. A category''s first value is the reference.
-                        Default for BoostedTrees: all columns except the outcome.'
+                        Default for BoostedTrees: all columns except the outcome. Glm and Cox also take `spline(age, 35, 50,
+                        65)`, a restricted cubic spline with 3 to 7 knots, and interactions of up to three columns or splines,
+                        `arm:age`. In these, a name with a colon or a comma stands in backticks.'
                     exposure:
                       maxLength: 100
                       minLength: 1
@@ -443,9 +445,66 @@ spec:
                       enum:
                       - Model
                       - Robust
+                      - Clustered
                       type: string
-                      description: 'Glm: Model, the default, for standard errors from the information matrix; Robust for the
-                        sandwich estimator (HC0).'
+                      description: 'Glm, Cox: Model, the default, for standard errors from the information matrix; Robust
+                        for the sandwich estimator (HC0), which is the default with weights; Clustered for that estimator
+                        with several rows for each table.person.'
+                    sites:
+                      enum:
+                      - Pooled
+                      - Intercepts
+                      type: string
+                      description: 'Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site, with an
+                        intercept for each that stays there.'
+                    heterogeneity:
+                      type: boolean
+                      description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects
+                        estimate of each term, but not the sites'' estimates.'
+                    weights:
+                      description: 'Table, Glm, KaplanMeier, Cox: weights the rows by their propensity for a treatment.'
+                      properties:
+                        from:
+                          description: The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both
+                            need the same where.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        estimand:
+                          enum:
+                          - ATE
+                          - ATT
+                          - Overlap
+                          type: string
+                          description: 'With the propensity p, the treated and the untreated rows have these weights. ATE,
+                            the effect in all rows: 1 / p and 1 / (1 - p). ATT, the effect in the treated rows: 1 and p /
+                            (1 - p). Overlap: 1 - p and p. Default: ATE.'
+                        max:
+                          maximum: 1000
+                          minimum: 1
+                          type: integer
+                          description: 'Larger weights are lowered to this, and the result says so. Default: 100.'
+                      required:
+                      - from
+                      type: object
+                    baseline:
+                      description: 'Cox: all sites share one baseline hazard, so that the rows of different sites are compared.
+                        Default: each site has its own.'
+                      properties:
+                        cuts:
+                          description: Ascending times. A piece includes its end, and the last one has no end. Each needs
+                            minCount events.
+                          items:
+                            maxLength: 24
+                            pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
+                            type: string
+                          maxItems: 20
+                          minItems: 1
+                          type: array
+                      required:
+                      - cuts
+                      type: object
                     time:
                       maxLength: 100
                       minLength: 1
@@ -3070,35 +3129,39 @@ spec:
                 && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == ''Learner''))'
               message: 'learner.command cannot be combined with privacy.differentialPrivacy with unit Example or Person: it
                 changes each step of training, and a script has its own loop'
-            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.entrypoint) && !has(a.errors)
-                && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.learningRate) && !has(a.maxDepth) && !has(a.outcome)
-                && !has(a.parameters) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
-              message: an analysis of type Table may have by, columns, medians; and has no fields of other types
+            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.baseline) && !has(a.entrypoint)
+                && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity) && !has(a.learningRate)
+                && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.time)
+                && !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
+              message: an analysis of type Table may have by, columns, medians, weights; and has no fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Glm'' || (has(a.family) && has(a.outcome) &&
-                has(a.terms) && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.event) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.medians) && !has(a.parameters) && !has(a.time) && !has(a.timeStep) && !has(a.times)
-                && !has(a.trees)))'
-              message: an analysis of type Glm needs family, outcome, terms; may have exposure, errors; and has no fields
-                of other types
+                has(a.terms) && !has(a.baseline) && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.event) &&
+                !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.parameters) && !has(a.time) && !has(a.timeStep)
+                && !has(a.times) && !has(a.trees)))'
+              message: an analysis of type Glm needs family, outcome, terms; may have exposure, errors, sites, heterogeneity,
+                weights; and has no fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''KaplanMeier'' || (has(a.time) && has(a.event)
-                && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family) && !has(a.learningRate)
-                && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.terms) && !has(a.trees)))'
-              message: an analysis of type KaplanMeier needs time, event; may have by, timeStep, times; and has no fields
-                of other types
+                && !has(a.baseline) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family)
+                && !has(a.heterogeneity) && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome)
+                && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.trees)))'
+              message: an analysis of type KaplanMeier needs time, event; may have by, timeStep, times, weights; and has no
+                fields of other types
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Cox'' || (has(a.time) && has(a.event) && has(a.terms)
-                && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family)
-                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) &&
-                !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
-              message: an analysis of type Cox needs time, event, terms; and has no fields of other types
-            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || (has(a.outcome) && !has(a.by)
-                && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.medians)
-                && !has(a.parameters) && !has(a.time) && !has(a.timeStep) && !has(a.times)))'
+                && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.exposure) && !has(a.family) && !has(a.learningRate)
+                && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.timeStep)
+                && !has(a.times) && !has(a.trees)))'
+              message: an analysis of type Cox needs time, event, terms; may have errors, heterogeneity, weights, baseline;
+                and has no fields of other types
+            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || (has(a.outcome) && !has(a.baseline)
+                && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure)
+                && !has(a.heterogeneity) && !has(a.medians) && !has(a.parameters) && !has(a.sites) && !has(a.time) && !has(a.timeStep)
+                && !has(a.times) && !has(a.weights)))'
               message: an analysis of type BoostedTrees needs outcome; may have family, terms, trees, maxDepth, learningRate;
                 and has no fields of other types
-            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Custom'' || (has(a.entrypoint) && !has(a.by)
-                && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.learningRate) && !has(a.maxDepth)
-                && !has(a.medians) && !has(a.outcome) && !has(a.terms) && !has(a.time) && !has(a.timeStep) && !has(a.times)
-                && !has(a.trees)))'
+            - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Custom'' || (has(a.entrypoint) && !has(a.baseline)
+                && !has(a.by) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity)
+                && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.sites) && !has(a.terms)
+                && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees) && !has(a.weights)))'
               message: an analysis of type Custom needs entrypoint; may have columns, parameters; and has no fields of other
                 types
             - rule: '!has(self.analyses) || self.analyses.all(a, !has(a.exposure) || (has(a.family) && a.family == ''Poisson''))'

@@ -13,10 +13,10 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import Floats, listed, named, power_sums, symmetric, triangle
+from metisfl.analyses.built_in import MIN_SITES, Floats, listed, named, power_sums, symmetric, triangle
 from metisfl.analyses.distributions import chi_square_p
 from metisfl.analyses.interface import Arrays, Question, Rows
-from metisfl.analyses.regression import Regression, meat_of
+from metisfl.analyses.regression import MOST_DIAGNOSED, Regression, meat_of
 from metisfl.api.analyses import HazardsTest, Problem, ProblemReason, RegressionResult
 from metisfl.disclosure import values as rules
 
@@ -118,6 +118,9 @@ class Hazards(Regression):
             **self.method_fields(self.method),
         }
 
+    def has_diagnostics(self, question: Question) -> bool:
+        return self.is_small_enough_to_diagnose and super().has_diagnostics(question)
+
     def outcome(self, rows: Rows) -> Floats:
         return self.events(rows, named(self.spec.event))
 
@@ -157,8 +160,13 @@ class Hazards(Regression):
         own, information = newton.without_first(hidden, fit, symmetric(totals["information"]))
         profile, covariance = {**totals, "information": triangle(information)}, covariance[hidden:, hidden:]
         terms, problems = self.fitted(question, profile, own, units @ own.beta, units @ covariance @ units.T)
-        is_tested = "trend_score" in totals and not fit.unbounded.any() and not self._shows_few_events(totals)
-        tests = list(self._tests(totals, fit)) if is_tested else []
+        tests: list[HazardsTest] = []
+        if MIN_SITES in question and not fit.unbounded.any():
+            if cause := self._why_untested(totals):
+                message = f"the model is complete, but has no test of proportional hazards: {cause}"
+                problems.append(Problem(reason=ProblemReason.HAZARDS_NOT_TESTED, message=message))
+            else:
+                tests += self._tests(totals, fit)
         if tests and tests[-1].p < _SIGNIFICANT:
             names = [test.term for test in tests if test.term and test.p < 0.05]
             message = (
@@ -174,6 +182,15 @@ class Hazards(Regression):
             log_likelihood=None if self.spec.weights else float(totals["likelihood"]),
             iterations=int(question["iteration"]),
         )
+
+    def _why_untested(self, totals: Arrays) -> str | None:
+        if not self.is_small_enough_to_diagnose:
+            return f"it has more than {MOST_DIAGNOSED} terms"
+        if self._shows_few_events(totals):
+            return (
+                f"fewer than {self.table.min_count} events make up a term, and the test would show when they happened"
+            )
+        return None
 
     def _shows_few_events(self, totals: Arrays) -> bool:
         return any(

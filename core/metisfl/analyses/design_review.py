@@ -21,6 +21,7 @@ from metisfl.disclosure import sites, span
 _GRAM, _LEVERAGES, _PROBES = range(3)
 _SITES = _PROBES + span.MAX_STEPS
 _DIRECTIONS = f"{sites.PREFIX}directions"
+_VARYING = f"{sites.PREFIX}varying_directions"
 
 START = {"review": _GRAM}
 STATE = ("review", "basis", "sizes", "rows", "suspects", "within")
@@ -42,10 +43,12 @@ def contribute(
     *,
     stratified: bool = False,
     has_events: bool = True,
+    compares_sites: bool = False,
     persons: NDArray[np.intp] | None = None,
     weights: Floats | None = None,
 ) -> dict[str, ArrayLike]:
     """`stratified`: the model only compares the rows of a site with each other, and only if the site `has_events`.
+    `compares_sites`: a pooled model also wants sums within the sites; see `varies_at_few_sites`.
     `persons`: see `span`. `weights`: a fit determines the sums of the weighted columns, so these are searched."""
     step = int(question.checked("review", (), 0, _SITES))
     if "within" in question:
@@ -57,8 +60,9 @@ def contribute(
     z = _matrix(question, "basis", len(design), len(design)) @ design
     if step == _SITES:
         if stratified:
-            z = z - z.mean(axis=1, keepdims=True) if has_events else z[:, :0]
-        return {_DIRECTIONS: sites.directions(z)}
+            return {_DIRECTIONS: sites.directions(_centred(z) if has_events else z[:, :0])}
+        varying = {_VARYING: sites.directions(_centred(z))} if compares_sites else {}
+        return {_DIRECTIONS: sites.directions(z), **varying}
     gram = {"gram": triangle(z @ z.T)}
     if step == _LEVERAGES:
         return {**gram, "leverages": triangle(span.leverage_gram(z, persons))}
@@ -94,6 +98,11 @@ def advance(
     return question.replace(review=_SITES) if min_sites > 1 else None
 
 
+def varies_at_few_sites(totals: Arrays, min_sites: int) -> bool:
+    """Whether a combination is constant at so many sites that its sums within the sites would be those of a few."""
+    return _VARYING in totals and sites.direction_of_few(totals[_VARYING], min_sites) is not None
+
+
 def of_own_rows(
     design: Floats, min_count: int, persons: NDArray[np.intp] | None = None, weights: Floats | None = None
 ) -> Finding | None:
@@ -103,6 +112,10 @@ def of_own_rows(
         sums: dict[str, Any] = contribute(design, found, min_count, persons=persons, weights=weights)
         found = advance(found, sums | {"rows": design.shape[1] if persons is None else persons.max() + 1}, min_count, 1)
     return found
+
+
+def _centred(z: Floats) -> Floats:
+    return np.asarray(z - z.sum(axis=1, keepdims=True) / max(z.shape[1], 1))
 
 
 def _finding(question: Question, direction: Floats, *, of_sites: bool) -> Finding:

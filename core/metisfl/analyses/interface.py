@@ -84,6 +84,9 @@ class Rows:
     incomplete: int = field(default=0, kw_only=True)
     """The number of further rows, which `table.analysedRows: Complete` has removed."""
 
+    incomplete_persons: int = field(default=0, kw_only=True)
+    """The number of persons who have these rows, if the table has `person`."""
+
     weights: NDArray[np.float64] | None = field(default=None, kw_only=True)
     """One for each used row, in a built-in analysis with `weights`."""
 

@@ -57,7 +57,11 @@ class Weighted(BuiltIn):
             for each in self.table.columns
         ]
         entry = AnalysisSpec(
-            name=self.spec.name, type=AnalysisType.TABLE, by=self._treatment, columns=model.variables(self.table)
+            name=self.spec.name,
+            type=AnalysisType.TABLE,
+            by=self._treatment,
+            columns=model.variables(self.table),
+            errors=self.spec.errors,
         )
         self._balance = WeightedTable(entry, self.table.model_copy(update={"columns": columns}), self.masked)
         self._of_model = model.reads(self.table)

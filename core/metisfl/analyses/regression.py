@@ -57,8 +57,11 @@ _EVENTS_PER_TERM = 10
 _FEWEST_CLUSTERS = 30
 """With fewer persons, clustered errors tend to be too small."""
 
-_MOST_DIAGNOSED = 80
-"""With more terms, the sums of diagnostics would not fit into an answer."""
+MOST_DIAGNOSED = 80
+"""With more terms, the matrices of diagnostics would not fit into an answer."""
+
+ONLY_POOLED = "only_pooled"
+"""In the questions of a model whose sums within the sites would be those of a few sites."""
 
 _LARGEST_SUM = 1e60
 
@@ -138,7 +141,11 @@ class Regression(BuiltIn):
 
     def has_diagnostics(self, question: Question) -> bool:
         """Whether an answer has their sums, which sites of release 0.3.0 do not know."""
-        return "final" in question and MIN_SITES in question and len(self.design.terms) <= _MOST_DIAGNOSED
+        return "final" in question and MIN_SITES in question
+
+    @property
+    def is_small_enough_to_diagnose(self) -> bool:
+        return len(self.design.terms) <= MOST_DIAGNOSED
 
     def informs(self, rows: Rows) -> bool:
         """Whether the site adds to the sums of a stratified model."""
@@ -263,7 +270,7 @@ class Regression(BuiltIn):
         if "final" not in question and (self.wants_meat(final) or self.has_diagnostics(final)):
             return final
         result = self.conclude(question, totals, following)
-        return heterogeneity.advance(question, totals, result) if self.spec.heterogeneity else result
+        return heterogeneity.advance(question, totals, result) if self.spec.heterogeneity and result.terms else result
 
     def _own_estimates(self, rows: Rows) -> Floats:
         """The estimates and errors of this site alone, without the intercept, as `heterogeneity.contribute` needs them.
@@ -431,10 +438,11 @@ class Regression(BuiltIn):
             events = np.count_nonzero(outcome) if self.has_events else 0
             rows.cache["counts"] = {"rows": len(outcome), "left_out": self.left_out(rows), "events": events}
             if self.errors is Errors.CLUSTERED:
+                left_out = () if rows.persons is None else np.unique(rows.persons[~self.used(rows)])
                 rows.cache["counts"] |= {
                     "persons": self.count_persons(rows, np.ones(len(outcome), np.bool_)),
                     "outcome_persons": [self.count_persons(rows, each) for each in (outcome != 0, outcome == 0)],
-                    "left_out_persons": 0 if rows.persons is None else len(np.unique(rows.persons[~self.used(rows)])),
+                    "left_out_persons": len(left_out) + rows.incomplete_persons,
                 }
         return dict(rows.cache["counts"])
 
@@ -470,6 +478,7 @@ class Regression(BuiltIn):
             self.table.min_count,
             stratified=self.is_stratified,
             has_events=self.informs(rows),
+            compares_sites=self.has_intercept and self.is_small_enough_to_diagnose,
             persons=persons,
             weights=rows.weights,
         )
@@ -504,6 +513,8 @@ class Regression(BuiltIn):
             if summed and (names := list(compress(summed, self.of_few_sites(question, totals, "varies").flat))):
                 what = f"varying values of {listed(names)}"
                 return self.result(totals, [self.few_sites(question, "no model was fitted", what, names)])
+            if design_review.varies_at_few_sites(totals, int(question[MIN_SITES])):
+                question = question.replace(**{ONLY_POOLED: 1})
             return Question(**{name: each for name, each in question.items() if name not in design_review.STATE})
         if isinstance(found, Question):
             return found
@@ -513,8 +524,9 @@ class Regression(BuiltIn):
                 totals, [self.few_sites(question, "no model was fitted", f"some values of {what}", names)]
             )
         message = (
-            f"fewer than {self.table.min_count} {self._units} make up nearly all of {what}, so no model was fitted: it would "
-            "show their values; merge rare values or cells, correct or transform extreme values, or leave out a column"
+            f"fewer than {self.table.min_count} {self._units} make up nearly all of {what}, so no model was fitted: "
+            "it would show their values; merge rare values or cells, correct or transform extreme values, or leave out "
+            "a column"
         )
         return self.result(totals, [Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names)])
 
@@ -598,8 +610,8 @@ class Regression(BuiltIn):
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
         if names := list(self._rare(totals, min_count)):
             message = (
-                f"fewer than {min_count} {self._units} have one of the values of {listed(names)}, so no model was fitted; "
-                "merge rare values, or leave out the column"
+                f"fewer than {min_count} {self._units} have one of the values of {listed(names)}, so no model was "
+                "fitted; merge rare values, or leave out the column"
             )
             return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=names)
         if names := [each.name for each, counts in self.counts_of_levels(totals) if each.values and not counts[0]]:

@@ -43,28 +43,36 @@ def logistic_intercept(eta: Floats, outcome: Floats, weights: Floats) -> float:
     return intercept
 
 
-def pooling_sums(score: Floats, information: Floats) -> dict[str, ArrayLike]:
-    """A site's part of `confounded`, from its sums at the pooled estimate."""
+def pooling_sums(score: Floats, information: Floats, *, with_terms: bool) -> dict[str, ArrayLike]:
+    """A site's part of `outcomes_differ`, and `with_terms` of `confounded`, from its sums at the pooled estimate."""
     own_score, own_information, _ = within_site(score, information)
     has_rows = bool(information[0, 0] > 0)
     return {
-        "within_score": own_score,
-        "within_information": triangle(own_information),
         "site_excess": float(score[0] ** 2 / information[0, 0]) if has_rows else 0.0,
         "strata": int(has_rows),
+        **({"within_score": own_score, "within_information": triangle(own_information)} if with_terms else {}),
     }
+
+
+def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0) -> bool:
+    """The score test of site intercepts. It is conservative without the part of the statistic that is `of_terms`."""
+    if totals["strata"] < 2 or not dispersion > 0:
+        return False
+    statistic = (float(totals["site_excess"]) + of_terms) / dispersion
+    return chi_square_p(statistic, int(totals["strata"]) - 1) < _SIGNIFICANT
 
 
 def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np.bool_]:
     """The terms whose estimates would move with site intercepts, if the score test finds that the sites differ. The
-    first step of Newton's method tells how far they would move. A term that is constant at each site is left out."""
+    first step of Newton's method tells how far they would move. A term that is constant at each site would have no
+    estimate at all."""
     found, score, information = np.zeros(len(fit.beta), np.bool_), totals["within_score"], totals["within_information"]
     information = symmetric(information)
     kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
-    if totals["strata"] < 2 or not dispersion > 0 or (covariance := newton.inverse(information, kept)) is None:
+    if (covariance := newton.inverse(information, kept)) is None:
         return found
     shift = covariance @ score
-    statistic = (float(totals["site_excess"]) + float(shift @ score)) / dispersion
-    if chi_square_p(statistic, int(totals["strata"]) - 1) < _SIGNIFICANT:
-        found[1:] = shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:]
+    if outcomes_differ(totals, dispersion, float(shift @ score)):
+        is_constant = information.diagonal() < 1e-9 * symmetric(totals["information"]).diagonal()[1:]
+        found[1:] = is_constant | (shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:])
     return found & fit.kept & ~fit.unbounded

@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses.across_groups import standardised_difference
 from metisfl.analyses.baseline import Table
@@ -15,11 +15,15 @@ from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.api.analyses import Cell, Characteristic, Problem, ProblemReason, TableResult
 from metisfl.disclosure import values as rules
 from metisfl.disclosure.counts import hidden_parts
+from metisfl.spec.analyses import Errors
 
 
 class WeightedTable(Table):
     """The question's `weighed` has the shape (2, numbers, groups): the means and deviations that the table shows, with
-    a deviation of -1 for the others."""
+    a deviation of -1 for the others.
+
+    As the balance of a model with clustered errors, it adds the weights of each person before it judges them.
+    """
 
     def check(self, rows: Rows, min_count: int) -> None:
         super().check(rows, min_count)
@@ -39,8 +43,9 @@ class WeightedTable(Table):
             for at in np.flatnonzero(deviations[number] >= 0):
                 chosen = (group == at) & ~np.isnan(values)
                 w, z = weights[chosen], (values[chosen] - means[number, at]) / (deviations[number, at] or 1)
-                moments[number, at] = *power_sums(w), *power_sums(w * z), w @ (z * z)
-                cells[number, at] = rules.histogram(w * z)
+                sizes, parts = (self._of_persons(rows, chosen, each) for each in (w, w * z))
+                moments[number, at] = *power_sums(sizes), *power_sums(parts), w @ (z * z)
+                cells[number, at] = rules.histogram(parts)
         for column in self.variables:
             if column.values:
                 levels = np.nan_to_num(self.values(rows, column.name), nan=len(column.values)).astype(np.intp)
@@ -111,5 +116,20 @@ class WeightedTable(Table):
     def _weight_sums(self, rows: Rows, levels: ArrayLike, width: int) -> Floats:
         """Shape (2, groups, width): Σw and Σw²."""
         cells, weights = self.group_of(rows) * width + np.asarray(levels), self.weights(rows)
+        if (persons := self._persons(rows)) is not None:
+            count = len(self.groups) * width
+            pairs, pair = np.unique(persons * count + cells, return_inverse=True)
+            cells, weights = pairs % count, np.asarray(np.bincount(pair, weights), np.float64)
         sums = [np.bincount(cells, weights**power, len(self.groups) * width) for power in (1, 2)]
         return np.array(sums, np.float64).reshape(2, -1, width)
+
+    def _persons(self, rows: Rows) -> NDArray[np.intp] | None:
+        if self.spec.errors is not Errors.CLUSTERED or rows.persons is None:
+            return None
+        return np.unique(rows.persons[self.used(rows)], return_inverse=True)[1]
+
+    def _of_persons(self, rows: Rows, chosen: NDArray[np.bool_], values: Floats) -> Floats:
+        """`values`, of the `chosen` used rows, added for each person."""
+        if (persons := self._persons(rows)) is None:
+            return values
+        return np.asarray(np.bincount(np.unique(persons[chosen], return_inverse=True)[1], values), np.float64)

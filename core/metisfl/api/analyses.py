@@ -52,14 +52,17 @@ class ProblemReason(StrEnum):
     COUNTS_WITHHELD = "CountsWithheld"
     """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
     SITES_CONFOUND = "SitesConfound"
-    """Site intercepts would move an estimate of a pooled Glm by more than half a standard error. Or, with a shared
-    baseline, only different sites have the rows that a term compares."""
+    """Site intercepts would move an estimate of a pooled Glm by more than half a standard error; the problem names no
+    terms if it is only known that the sites' outcomes differ. Or, with a shared baseline,
+    only different sites have the rows that a term compares."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
     SMALL_SAMPLE = "SmallSample"
     """Clustered errors rest on fewer than 30 persons, or logistic site intercepts on fewer than 20 rows each."""
     NOT_PROPORTIONAL = "NotProportional"
     """The test of proportional hazards of all terms has p below 0.01."""
+    HAZARDS_NOT_TESTED = "HazardsNotTested"
+    """The model is complete, but has no such test: a few events make up a term, or it has more than 80 terms."""
     NO_WEIGHTS = "NoWeights"
     """The propensity model lacks an estimate, or a few rows or sites carry a treatment group. There is no result."""
     WEIGHTS_CAPPED = "WeightsCapped"
@@ -104,7 +107,8 @@ class Balance(_Document):
 
 
 class Weighting(_Document):
-    """The propensity weights of a result. An effective number of rows is (Σw)² / Σw²."""
+    """The propensity weights of a result. An effective number of rows is (Σw)² / Σw². With errors Clustered, each
+    person counts as one row, with the sum of the weights."""
 
     model: str = Field(description="The analysis that gives the propensities")
     estimand: str
@@ -205,7 +209,7 @@ class RegressionResult(_ResultOfEvents):
     persons: int | None = Field(default=None, description="With errors Clustered")
     terms: list[Term] = []
     heterogeneity: list[Heterogeneity] = []
-    proportional_hazards: list[HazardsTest] = Field(default=[], description="Cox; empty if a few events make up a term")
+    proportional_hazards: list[HazardsTest] = Field(default=[], description="Cox; see HazardsNotTested")
     log_likelihood: float | None = None
     deviance: float | None = None
     iterations: int = 0

@@ -73,7 +73,7 @@ class WeightsSpec(SpecModel):
     """Propensity weights. The result also has the balance of the model's columns before and after weighting."""
 
     from_: Annotated[ObjectName, Field(alias="from")]
-    """The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both must have the same where."""
+    """The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both need the same where."""
 
     estimand: Estimand = Estimand.ATE
     """With the propensity p, the treated and the untreated rows have these weights. ATE, the effect in all rows: 1 / p

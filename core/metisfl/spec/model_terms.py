@@ -71,7 +71,7 @@ def faults(terms: Sequence[str], declared: Mapping[str, ColumnSpec]) -> Iterator
             # Without that term, R and patsy use another coding, so the same formula would mean another model.
             rest = set(factors) - {factor}
             if rest and not declared[factor.column].is_number and rest not in map(set, parsed):
-                yield f"'{term}' compares the values of '{factor.column}', so terms must also have it without that column"
+                yield f"'{term}' compares the values of '{factor.column}', so terms also need it without that column"
 
 
 def _spline_faults(term: str, factor: Factor, column: ColumnSpec) -> Iterator[str]:

@@ -62,14 +62,23 @@ class _Selection:
         held_out = np.ones(len(self.kept), np.bool_)
         held_out[split.counted] = False
         self.held_out = held_out[kept]
-        self._persons = None if table.person is None else split.names[kept]
+        self._persons = persons
 
     def rows(self, analysis: Analysis) -> Rows:
         where = analysis.spec.where
         own = slice(None) if where is None else self.selected[where]
         columns = {name: _read_only_floats(self.columns[name][own]) for name in analysis.columns}
-        held_out, persons = self.held_out[own], None if self._persons is None else self._persons[own]
-        return Rows(columns, held_out, persons, incomplete=int(self._within[where].kept.sum()) - len(held_out))
+        within, persons, incomplete_persons = self._within[where].kept, None, 0
+        incomplete = within & ~self.kept
+        if self._persons is not None:
+            persons, incomplete_persons = self._persons[within & self.kept], len(np.unique(self._persons[incomplete]))
+        return Rows(
+            columns,
+            self.held_out[own],
+            persons,
+            incomplete=int(incomplete.sum()),
+            incomplete_persons=incomplete_persons,
+        )
 
     def conditions(self, analysis: Analysis, used: Sequence[RowSet]) -> dict[str, RowSet]:
         """`used`: its sets, of which the last is the smallest."""

@@ -1,5 +1,5 @@
-"""Interactions, splines, site intercepts, heterogeneity, clusters, weights and shared baselines, against statsmodels and
-lifelines on the pooled rows."""
+"""Interactions, splines, site intercepts, heterogeneity, clusters, weights and shared baselines, against statsmodels
+and lifelines on the pooled rows."""
 
 import numpy as np
 import pandas as pd
@@ -122,6 +122,24 @@ def test_a_pooled_model_says_when_the_sites_confound_it(family):
     assert "SitesConfound" not in reasons(run(frame, min_sites=None, **entry))
 
 
+def test_a_term_that_is_constant_at_each_site_is_confounded_if_the_sites_differ():
+    frame = cohort(sites=6).assign(teaching=lambda each: each.site % 2)
+    entry = GLM["Gaussian"] | {"terms": ["teaching", "age", "stage", "dose"]}
+    assert "SitesConfound" not in reasons(run(frame, min_sites=3, **entry))
+    frame.loc[frame.site == 3, "pressure"] += 20
+    assert "teaching" in reasons(run(frame, min_sites=3, **entry))["SitesConfound"]
+
+
+def test_under_masks_a_pooled_model_has_no_sums_within_the_only_site_at_which_a_term_varies():
+    frame, entry, log = cohort(sites=7), GLM["Gaussian"] | {"terms": ["drug", "age"]}, []
+    frame["drug"] = frame.drug.where(frame.site == 0, frame.site % 2)
+    frame.loc[frame.site == 3, "pressure"] += 20
+    (problem,) = run(frame, min_sites=3, log=log, **entry).problems
+    assert (problem.reason, problem.terms) == ("SitesConfound", [])
+    assert not any("within_score" in totals for _, totals in log)
+    assert "drug" in reasons(run(frame, min_sites=3, consenting=[0], **entry))["SitesConfound"]
+
+
 @pytest.mark.parametrize("entry", [GLM["Binomial"], GLM["Gaussian"], COX], ids=["logistic", "linear", "cox"])
 def test_heterogeneity_is_that_of_the_sites_own_fits(entry):
     frame, entry = cohort(), entry | {"terms": ["dose", "age"]}
@@ -171,6 +189,15 @@ def test_the_test_of_proportional_hazards_finds_an_effect_that_changes(options):
     assert [test.degrees_of_freedom for test in result.proportional_hazards] == [1, 2, 1, 1, 5]
     assert "proportional hazards" in "".join(analyses_lines({"it": result}))
     assert len(tables_of({"it": result})["it_tests"]) == 5
+
+
+def test_a_term_of_a_few_events_has_no_test_of_proportional_hazards():
+    frame = cohort()
+    late = frame.stage == "III"
+    frame["died"] = frame.died.where(~late, 1.0 * (late.cumsum() <= 3))
+    result = run(frame, **COX, terms=["stage", "age"])
+    assert (result.proportional_hazards, len(result.terms)) == ([], 3)
+    assert "HazardsNotTested" in reasons(result)
 
 
 def test_the_test_of_proportional_hazards_is_the_score_test_of_a_trend():
@@ -290,6 +317,14 @@ def test_with_clusters_the_left_out_rows_of_a_few_persons_are_not_counted():
     result = run(frame, **GLM["Gaussian"], terms=["dose"], errors="Clustered")
     assert result.rows_left_out is None
     assert "rows of fewer than 11 persons" in result.problems[-1].message
+
+
+@pytest.mark.parametrize("masked", [True, False])
+def test_with_clusters_the_effective_number_counts_persons(masked):
+    frame, clustered = cohort().assign(person=lambda each: 1000 * each.site + each.index // 8), {"errors": "Clustered"}
+    entry = GLM["Gaussian"] | {"terms": ["arm"]} | WEIGHTED | clustered | {"propensity": PROPENSITY | clustered}
+    w = frame.assign(w=weights_of(frame))[frame.drug == 1].groupby("person").w.sum()
+    assert run(frame, masked=masked, **entry).weighting.effective_treated == pytest.approx(w.sum() ** 2 / (w @ w))
 
 
 def test_a_result_names_the_faults_of_its_weights():
