@@ -37,13 +37,25 @@ spec:
     - {name: curves, type: KaplanMeier, time: days, event: event, by: arm, timeStep: "7"}
     - {name: hazards, type: Cox, time: days, event: event, terms: [hormon, age, tumour, log_nodes]}
     - {name: older, type: Cox, time: days, event: event, terms: [hormon, log_nodes], where: age >= 65}
+    - {name: by-age, type: Cox, time: days, event: event, terms: [hormon, "spline(age, 35, 48, 60, 75)"]}
     - name: rates
       type: Glm
       family: Poisson
       outcome: event
       exposure: days
       terms: [hormon, age, tumour, log_nodes]
-      errors: Robust
+      sites: Intercepts
+      heterogeneity: true
+    - {name: propensity, type: Glm, family: Binomial, outcome: arm, terms: [age, tumour, log_nodes], sites: Intercepts}
+    - {name: weighted, type: Cox, time: days, event: event, terms: [arm], weights: {from: propensity, estimand: Overlap}}
+    # The treated women of the trial, with the untreated women of Rotterdam as an external control arm.
+    - name: external
+      type: Cox
+      where: hormon == (not missing(rfstime))
+      time: days
+      event: event
+      terms: [hormon, age, tumour, log_nodes]
+      baseline: {cuts: ["365", "730", "1095", "1460"]}
   learnerGroups:
     - {name: rotterdam, parameters: {data: data/rotterdam.csv, table.heading.size_class: size}}
     - {name: gbsg, parameters: {data: data/gbsg.csv, table.heading.size_mm: size}}

@@ -344,7 +344,55 @@ def further_events(random):
     return (result.event_sum or 0) - result.events + 1 == secret
 
 
+def rare_cell_of_an_interaction(random):
+    """As in `rare_cell`, but the site computes the product."""
+    frame = cohort(random)
+    cell = frame.index[(frame.smoker == 1) & (frame.treated == 1)]
+    frame = frame.drop(cell[random.integers(1, 11) :]).assign(site=lambda each: np.arange(len(each)) % 4)
+    frame["smoker"] *= 3
+    terms = ["smoker", "treated", "smoker:treated"]
+    result = run(frame, min_sites=3, type="Glm", family="Gaussian", outcome="y", terms=terms)
+    mean = np.dot([1, 3, 1, 3], [term.estimate for term in result.terms] or np.zeros(4))
+    return abs(mean - frame.y[frame.index.isin(cell)].mean()) < 0.01
+
+
+def rows_of_one_person(random):
+    """A value has 40 rows, which are all of one person."""
+    frame = cohort(random).assign(site=lambda each: each.index // 40 % 4)
+    own = frame.index < 40
+    frame = frame.assign(person=np.where(own, 0, frame.index), own=_recoded(random, 1.0 * own))
+    result = run(frame, type="Glm", family="Gaussian", outcome="y", terms=["own"], errors="Clustered")
+    mean = np.dot([1, frame.own[0]], [term.estimate for term in result.terms] or np.zeros(2))
+    return abs(mean - frame.y[own].mean()) < 0.01
+
+
+def estimates_of_two_sites(random):
+    """Only two sites can fit the model alone. The reader solves their estimates from the two means and Q."""
+    frame, entry = cohort(random, 900, 5), {"type": "Glm", "family": "Binomial", "outcome": "ill", "terms": ["age"]}
+    frame["ill"] = frame.ill.where(frame.site < 2, frame.age > 60).astype(float)
+    frame["age"] = frame.age.where(frame.site != 0, 120 - frame.age)
+    found = run(frame, min_sites=3, **entry, heterogeneity=True).heterogeneity
+    if not found or not found[0].tau_squared:
+        return False
+    first, second = (run(frame[frame.site == site], **entry).terms[1].estimate for site in range(2))
+    # For two sites, Q is the squared difference over the sum of the variances, and τ² is half of its excess.
+    return abs(np.sqrt(2 * found[0].tau_squared * found[0].q / (found[0].q - 1)) - abs(first - second)) < 1e-6
+
+
+def one_heavy_weight(random):
+    """One treated patient had almost no chance of the treatment, and so makes up the weighted mean of the group."""
+    frame = cohort(random, 900)
+    frame["treated"] = 1.0 * ((frame.index < 40) | ((frame.smoker == 1) & (frame.index < 100)))
+    frame["marker"] = frame.treated * 3 + random.normal(size=len(frame))
+    frame.loc[0, ["marker", "y"]] = -2, 1000
+    model = {"type": "Glm", "family": "Binomial", "outcome": "treated", "terms": ["marker"]}
+    weights = {"weights": {"from": "propensity", "max": 1000}, "propensity": model}
+    result = run(frame, type="Glm", family="Gaussian", outcome="y", terms=["treated"], **weights)
+    return abs(sum(term.estimate for term in result.terms) - 1000) < 250
+
+
 READERS = (
+    *(rare_cell_of_an_interaction, rows_of_one_person, estimates_of_two_sites, one_heavy_weight),
     *(events_of_a_value, events_of_one_site, cell_of_two_columns, further_events),
     *(rare_cell, twin_columns, rare_events, extreme_in_a_table, third_value, small_count, nodes_of_trees),
     *(extreme_in_trees, ward_as_a_group, ward_as_a_value, ward_as_a_term, ward_in_trees),

@@ -1,9 +1,11 @@
 """No result gives a planted person or site away, each rule is needed for that, and honest studies keep theirs."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 
-from metisfl.analyses import baseline, curves, regression, value_counts
+from metisfl.analyses import baseline, curves, heterogeneity, regression, value_counts
 from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
 from metisfl.tables import statistics as shown
@@ -35,6 +37,9 @@ def _exact_nodes(self, node, sums, rate, min_count):
 
 _REMOVED = [
     (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell", "twin_columns"]),
+    (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rare_cell_of_an_interaction"]),
+    (span, "of_few_rows", lambda cells, *_: np.zeros(len(cells), bool), ["rows_of_one_person"]),
+    (heterogeneity, "_least", lambda _: 1, ["estimates_of_two_sites"]),
     (regression.Regression, "_small_cell", lambda *_: None, ["rare_events"]),
     (
         value_counts.ValueCounts,
@@ -63,6 +68,11 @@ def test_without_a_rule_its_readers_find_the_secret(monkeypatch, owner, rule, no
     monkeypatch.setattr(owner, rule, nothing)
     known = {each.__name__: each for each in (*studies.READERS, extreme_in_statistics)}
     assert [name for name in readers if leaks(known[name])] == readers
+
+
+def test_without_the_rules_a_heavy_weight_shows_its_row(monkeypatch):
+    monkeypatch.setattr(studies, "run", partial(studies.run, min_count=1))
+    assert leaks(studies.one_heavy_weight)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

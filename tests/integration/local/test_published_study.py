@@ -1,0 +1,26 @@
+"""examples/published-study with real processes, against R on the pooled rows."""
+
+import json
+import shutil
+
+from tests.combinations.commands import metisfl
+from tests.integration.local.test_study import finish
+from tests.published import EXAMPLE, assert_values_of_r
+
+KEYS_OF_R = {"hazards": "stratified", "older": "subgroup", "by-age": "spline", "external": "yearlypieces"}
+
+
+def test_one_command_gives_the_values_of_r(tmp_path):
+    shutil.copytree(EXAMPLE, tmp_path, dirs_exist_ok=True)
+    run = metisfl(tmp_path, "run", "run", "federation.yaml", "--output", "study")
+    try:
+        assert finish(run) == 0, run.log.read_text()
+    finally:
+        run.kill()
+    results = json.loads((tmp_path / "study/results.json").read_text())
+    for name, key in KEYS_OF_R.items():
+        assert_values_of_r("breast", key, results[name])
+    assert results["hazards"]["excluded"][0]["rows"] == 1436
+    assert [term["column"] for term in results["rates"]["terms"]] == ["hormon", "age", "tumour", "tumour", "log_nodes"]
+    assert all(line["after"] < 0.1 for line in results["weighted"]["weighting"]["balance"])
+    assert "test of proportional hazards" in run.log.read_text()

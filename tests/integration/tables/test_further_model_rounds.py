@@ -1,0 +1,68 @@
+"""Site intercepts, weights and the other options of models, with real controllers and sessions."""
+
+import asyncio
+
+import pandas as pd
+import pytest
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.exits import FatalError
+from metisfl_learner.privacy.rules import PolicyError
+from tests import published
+from tests.integration.sending.test_site_policy import policy
+from tests.integration.tables.test_analysis_rounds import federation_of, get, study
+from tests.integration.tables.test_statistics_rounds import COLUMNS, MASKS, frame, short_grace  # noqa: F401
+
+GLM = {"name": "fit", "type": "Glm", "family": "Gaussian", "outcome": "dose", "terms": ["age"]}
+COX = {"name": "fit", "type": "Cox", "time": "dose", "event": "ill", "terms": ["age"]}
+PROPENSITY = GLM | {"name": "propensity", "family": "Binomial", "outcome": "ill"}
+WEIGHTED = GLM | {"weights": {"from": "propensity"}}
+
+
+async def test_a_weighted_study_with_masks_and_the_default_rules_has_the_values_of_r(tmp_path):
+    spec, sites = published.nhefs(tmp_path)
+    async with federation_of(tmp_path, 3, study(**spec, **MASKS)) as (start, api):
+        await asyncio.gather(*(start(number, pd.read_csv(each["data"])) for number, each in enumerate(sites)))
+        results = await get(api, "analyses")
+    for entry in spec["analyses"]:
+        published.assert_values_of_r("nhefs", entry["name"], results[entry["name"]])
+
+
+async def test_earlier_learners_are_refused_by_the_name_of_the_option(tmp_path):
+    earlier = set(pb.Capability.values()) - {pb.CAPABILITY_FURTHER_MODELS}
+    options = {
+        "an interaction or a spline": GLM | {"terms": ["spline(age, 20, 40, 60)"]},
+        "sites": GLM | {"sites": "Intercepts"},
+        "heterogeneity": GLM | {"heterogeneity": True},
+        "errors Clustered": GLM | {"errors": "Clustered"},
+        "errors Robust": COX | {"errors": "Robust"},
+        "weights": WEIGHTED,
+        "baseline": COX | {"baseline": {"cuts": ["1"]}},
+    }
+    entries = [entry | {"name": f"fit-{number}"} for number, entry in enumerate(options.values())]
+    for number, (option, entry) in enumerate(zip(options, entries, strict=True)):
+        (folder := tmp_path / str(number)).mkdir()
+        spec = study(PROPENSITY, entry, table={"columns": COLUMNS, "person": "id"})
+        async with federation_of(folder, 1, spec) as (start, _):
+            with pytest.raises(FatalError, match=f"analysis fit-{number} has {option}.*capability FurtherModels"):
+                await start(0, capabilities=earlier)
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [(WEIGHTED, "balance of the weights .* is a Table"), (COX | {"baseline": {"cuts": ["7", "8"]}}, "pieces below 7")],
+)
+async def test_a_policy_judges_the_sums_that_an_option_adds(tmp_path, entry, message):
+    async with federation_of(tmp_path, 1, study(PROPENSITY, entry)) as (start, _):
+        with pytest.raises(PolicyError, match=message):
+            await start(0, gate=policy(tmp_path / "gate", analyses=["Glm", "Cox"], minTimeStep="7"))
+
+
+async def test_the_incomplete_rows_of_one_person_are_not_counted(tmp_path):
+    table = frame(0).dropna().reset_index(drop=True).assign(id=lambda rows: rows.index // 12)
+    table.loc[table.id == 0, "dose"] = None
+    declared = {"columns": COLUMNS, "person": "id", "analysedRows": "Complete"}
+    async with federation_of(tmp_path, 1, study(GLM | {"errors": "Clustered"}, table=declared)) as (start, api):
+        await start(0, table)
+        result = (await get(api, "analyses"))["fit"]
+    assert (result["rows"], result["rowsLeftOut"]) == (len(table) - 12, None)
