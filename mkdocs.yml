@@ -60,6 +60,7 @@ nav:
       - Criteria and derived columns: tables/expressions.md
       - Results of analyses: tables/results.md
       - Regression and survival: tables/regression-and-survival.md
+      - Sites, clusters and weights: tables/adjusted-models.md
       - Boosted trees: tables/boosted-trees.md
       - Validating a model: tables/validation.md
   - Training:
@@ -143,4 +144,5 @@ nav:
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md
       - Warnings: reference/warnings.md
+      - Options of models: reference/models.md
       - Prometheus metrics: reference/metrics.md
