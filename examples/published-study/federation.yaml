@@ -44,6 +44,7 @@ spec:
       outcome: event
       exposure: days
       terms: [hormon, age, tumour, log_nodes]
+      errors: Robust
       sites: Intercepts
       heterogeneity: true
     - {name: propensity, type: Glm, family: Binomial, outcome: arm, terms: [age, tumour, log_nodes], sites: Intercepts}
@@ -55,7 +56,7 @@ spec:
       time: days
       event: event
       terms: [hormon, age, tumour, log_nodes]
-      baseline: {cuts: ["365", "730", "1095", "1460"]}
+      baseline: {cuts: ["730", "1095"]}
   learnerGroups:
     - {name: rotterdam, parameters: {data: data/rotterdam.csv, table.heading.size_class: size}}
     - {name: gbsg, parameters: {data: data/gbsg.csv, table.heading.size_mm: size}}

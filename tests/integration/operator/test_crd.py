@@ -122,6 +122,7 @@ DIED = {"name": "died", "type": "Category", "values": ["no", "yes"]}
 
 VALID = {
     "analyses": analysed(),
+    "a model with options": analysed(ODDS | {"sites": "Intercepts", "heterogeneity": True, "errors": "Robust"}),
     "masked analyses": analysed(ODDS, privacy={"secureAggregation": {}}, learner={"parameters": {"data": "x"}}),
     "validation": validation(selection={"minLearners": 2}),
     "validation with a table": validation(table=table({"name": "y"}, target="age", event="y")["spec"]["table"]),
@@ -438,6 +439,7 @@ INVALID_BY_RULE = {
     "analyses with evaluators": analysed(learnerGroups=[group(), {"name": "test", "role": "Evaluator"}]),
     "analyses of a model": analysed(initialModel={"from": "File", "file": "m"}),
     "a regression without terms": analysed({"type": "Glm", "family": "Binomial", "outcome": "ill"}),
+    "a Glm with a baseline": analysed(ODDS | {"baseline": {"cuts": ["365"]}}),
     "an analysis with a field of another type": analysed(ODDS | {"trees": 3}),
     "settings of a swarm without one": changed("spec.topology", {"swarm": {}}),
     "aggregators in a swarm": swarm(learnerGroups=[{"name": "a", "aggregator": {"learners": 2}}]),

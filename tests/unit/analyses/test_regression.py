@@ -65,7 +65,8 @@ def test_glm_equals_the_pooled_fit_however_the_rows_are_divided(entry, errors):
     for site in (frame.site, frame.ill, np.minimum(frame.index, 5)):
         result = run(frame.assign(site=site), **entry)
         assert_agrees(result, frame, entry)
-        assert (result.rows, result.rows_left_out, result.problems) == (900, 0, [])
+        is_confounded = entry["outcome"] == "ill" and np.array_equal(site, frame.ill)
+        assert (result.rows, result.rows_left_out, list(reasons(result))) == (900, 0, ["SitesConfound"] * is_confounded)
     drug = result.terms[2]
     assert (drug.name, drug.column, drug.value, drug.reference) == ("arm=drug", "arm", "drug", "placebo")
     ratios = [None] * 3 if entry["family"] == "Gaussian" else np.exp([drug.estimate, drug.lower, drug.upper]).tolist()
@@ -255,6 +256,7 @@ def test_few_events_are_named(entry, events, shown, is_fitted):
     frame["ill"] = frame["died"] = 1.0 * (frame.index < events)
     result = run(frame, **entry)
     expected = {"TooFewEvents": []} | ({"CountsWithheld": ["arm", "stage"]} if is_fitted else {})
+    expected |= {"HazardsNotTested": []} if is_fitted and entry is COX else {}
     assert (reasons(result), result.events, bool(result.terms)) == (expected, shown, is_fitted)
 
 
@@ -303,7 +305,7 @@ def test_risk_ratios_and_risk_differences_do_not_show_a_small_cell(family, rare)
 )
 def test_without_masks_a_site_refuses_to_send_the_sums_of_few_rows(kept, message):
     frame = pd.concat([patients().assign(site=0), patients(seed=1).assign(site=1).query(kept)])
-    assert run(frame, **LOGISTIC).problems == []
+    assert reasons(run(frame, **LOGISTIC)).keys() <= {"SitesConfound"}
     with pytest.raises(AnalysisError, match=f"{message}.*secureAggregation"):
         run(frame, masked=False, **LOGISTIC)
 
