@@ -7,8 +7,10 @@ import pytest
 import yaml
 
 from metisfl.api import CalibrationCurve
+from metisfl.api.analyses import AnalysesDocument
 from metisfl.local.results.report import write_report
 from tests.analysis_results import FORMULA, LONG, MARKUP, results
+from tests.unit.analyses.in_memory import patients, run
 from tests.unit.local.samples import record
 
 _CUT_OR_OVERLAPPING = """
@@ -25,6 +27,10 @@ return [...document.querySelectorAll('svg.plot')].flatMap((svg) => {
 
 @pytest.fixture(scope="module")
 def report(tmp_path_factory):
+    return report_of(results(), tmp_path_factory.mktemp("analyses"))
+
+
+def report_of(analyses, folder):
     made = record(0)
     federation = yaml.safe_load(made.federation_yaml)
     federation["spec"] = {
@@ -35,12 +41,12 @@ def report(tmp_path_factory):
     bins = [{"examples": 100, "events": 12, "risk": 0.1}, {"examples": 50, "events": 35, "risk": 0.8}]
     curve = CalibrationCurve(version=0, source="Evaluators", error=0.0467, bins=bins)
     changes = {
-        "analyses": results(),
+        "analyses": analyses,
         "federation_yaml": yaml.safe_dump(federation),
         "models": [],
         "document": made.document.model_copy(update={"calibration_curves": [curve], "global_model": None}),
     }
-    file = tmp_path_factory.mktemp("analyses") / "report.html"
+    file = folder / "report.html"
     write_report(made.model_copy(update=changes), file)
     return file
 
@@ -74,6 +80,29 @@ def test_text_stays_text_and_readable(browser, report, screen):
     assert "between 0.25 and 0.51, no CI" in browser.run("return document.body.textContent")
     assert browser.text("#calibration figcaption").startswith("Calibration error 0.0467")
     assert [browser.text(each) for each in ("#curves", "#rounds", "#models", "#reached")] == [""] * 4
+    assert browser.complaints() == []
+
+
+def test_weights_heterogeneity_and_tests_of_hazards_have_tables(browser, tmp_path):
+    frame = patients().rename(columns={"age": MARKUP})
+    model = {"type": "Glm", "family": "Binomial", "outcome": "arm", "terms": [MARKUP]}
+    weights = {"weights": {"from": "propensity"}, "propensity": model}
+    terms = ["arm", "days", "arm:days", "spline(dose, 0.5, 1, 2)"]
+    hazards = run(frame, type="Cox", time="time", event="died", terms=terms, heterogeneity=True, **weights)
+    table = run(frame, type="Table", by="arm", columns=[MARKUP, "stage"], **weights)
+    browser.show(report_of(AnalysesDocument({"hazards": hazards, "table": table}), tmp_path))
+    browser.until(lambda: browser.run("return document.querySelectorAll('article svg.plot').length"), "the plot")
+    text = browser.run("return [...document.querySelectorAll('article')].map((each) => each.textContent).join()")
+    for shown in (
+        f"{hazards.heterogeneity[0].i_squared:.1f} %",
+        f"all terms{hazards.proportional_hazards[-1].chi_square:.2f}",
+        f"{MARKUP}{hazards.weighting.balance[0].before:.2f}",
+        f"stage=I, %{table.characteristics[1].weighted_cells[0].percent:.1f}",
+        "weighted (ATE)",
+    ):
+        assert shown in text
+    forest = browser.run("return document.querySelector('article svg').textContent")
+    assert ("arm=drug:days" in forest, "spline" in forest) == (True, False)
     assert browser.complaints() == []
 
 

@@ -59,8 +59,8 @@ class _Stratum:
         return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
 
     def trend(self) -> Floats:
-        """For each event, one half less the site's Kaplan-Meier estimate just before it. Unlike a time, this is bounded,
-        and says nothing about when events happened."""
+        """For each event, one half less the site's Kaplan-Meier estimate just before it. Unlike a time, this is
+        bounded, and says nothing about when events happened."""
         factors = (1 - self.sizes / (self.ends + 1))[::-1]
         return np.asarray(0.5 - np.append(1, factors.cumprod()[:-1])[::-1][self.tie])
 
