@@ -32,7 +32,11 @@ _BUILT_IN: Mapping[AnalysisType, type[BuiltIn]] = {
     AnalysisType.COX: Cox,
     AnalysisType.BOOSTED_TREES: BoostedTrees,
 }
-_WITH_WEIGHTS = {**_BUILT_IN, AnalysisType.TABLE: WeightedTable, AnalysisType.KAPLAN_MEIER: WeightedKaplanMeier}
+_WITH_WEIGHTS: Mapping[AnalysisType, type[BuiltIn]] = {
+    **_BUILT_IN,
+    AnalysisType.TABLE: WeightedTable,
+    AnalysisType.KAPLAN_MEIER: WeightedKaplanMeier,
+}
 
 
 def build_analysis(

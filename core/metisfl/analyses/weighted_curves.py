@@ -60,7 +60,8 @@ class _WeightedEstimate(Estimate):
         jump = _ratio(np.ones(len(left)), left)
         drift = np.cumsum(_ratio(events, risk) * jump)
         variance = np.cumsum(ended * (jump - drift) ** 2 + lost * drift**2) + _after(lost + ended) * drift**2
-        return np.cumprod(np.where(events > 0, _ratio(left, risk), 1)), np.sqrt(variance)
+        survival = np.cumprod(np.where(events > 0, _ratio(left, risk), 1))
+        return np.asarray(survival, np.float64), np.sqrt(variance)
 
     def _few_remain(self) -> NDArray[np.bool_]:
         return super()._few_remain() | self._small(effective_rows(_after(self._sums.sum(axis=1))))
