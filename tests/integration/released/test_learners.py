@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import subprocess
 from asyncio.subprocess import PIPE
 from contextlib import suppress
 from pathlib import Path
@@ -22,7 +23,7 @@ from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_fourth import STORED_FOURTH, Machine, write_trial
 from tests.integration.released.store_runs import LEARNER, MASKS
 from tests.integration.released.store_third import CKKS, TABLE, copy_learners, write_tables
-from tests.integration.released.trial import JOIN, check_results, check_trees
+from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
 from tests.waiting import until
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
@@ -144,6 +145,22 @@ def test_a_site_of_the_fourth_release_answers_each_type_of_analysis(
     check_results(results, tmp_path)
     complete = unpacked(STORED_FOURTH, tmp_path / "stored") / "analyses" / "complete"
     check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "spec", [{"where": "age > 40"}, {"analyses": [ANALYSES[0] | {"where": "age > 40"}]}], ids=["study", "analysis"]
+)
+def test_a_site_of_the_fourth_release_never_ignores_a_criterion(
+    fourth_release: Release, spec: dict[str, Any], tmp_path: Path
+) -> None:
+    write_trial(tmp_path, **spec)
+    with Machine(tmp_path).coordinating("federation.yaml", "run", "c"):
+        environment = fourth_release.environment
+        site = subprocess.run([*METISFL, *JOIN], cwd=tmp_path, env=environment, capture_output=True, timeout=100)
+    assert site.returncode
+    assert b"capability Expressions" in site.stderr
+    assert not (tmp_path / "run" / "results.json").exists()
 
 
 @pytest.mark.slow
