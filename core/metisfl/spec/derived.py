@@ -185,6 +185,12 @@ class Recipe(SpecModel):
         for name in self.table.outcomes:
             if name in self.formulas:
                 yield f"'{name}' cannot be a derived target or event with differential privacy at learners: {reason}"
+        for each in self.resolved().inputs:
+            if each.name in self.formulas and each.is_number and (each.min is None or each.max is None):
+                yield (
+                    f"the derived input '{each.name}' needs min and max with differential privacy at learners: a "
+                    "missing value could not be filled, and the refusal would be an answer without noise"
+                )
 
 
 class DerivedTable(TableSpec):

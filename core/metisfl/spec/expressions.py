@@ -154,6 +154,9 @@ class _Parser:
         """A name in backticks becomes an identifier of the same length, so that places stay the same."""
         token = match[0]
         if token[0] in "'\"":
+            # Python would join 'I' 'II' into 'III'.
+            if self._text[match.end() :].lstrip().startswith(("'", '"')):
+                raise ExpressionError(self._text, match.end(), "a comma is missing between two texts")
             return token
         if len(token) > 2 and token[0] == "`":
             return "_" * len(token)
@@ -196,14 +199,12 @@ class _Parser:
 
     def _condition(self, at: ast.expr) -> Node:
         node = self.typed(at, Kind.CONDITION, Kind.NUMBER)
-        if node.operation == "constant" and node.constants[0] not in (0, 1):
-            self._refuse(at, "a condition is needed; to test for several values, write COLUMN in (1, 2)")
+        if not node.columns:
+            self._refuse(at, "a condition must read a column; to test for several values, write COLUMN in (1, 2)")
         return node if node.type.kind is Kind.CONDITION else self._node(at, "truth", Kind.CONDITION, node)
 
     def criterion(self, at: ast.expr) -> Node:
-        if not (node := self._condition(at)).columns:
-            self._refuse(at, "a criterion must read a column")
-        return self._node(at, "same", Kind.CONDITION, node)
+        return self._node(at, "same", Kind.CONDITION, self._condition(at))
 
     def category(self, at: ast.expr, values: tuple[str, ...]) -> Node:
         """An expression whose results are among `values`."""
@@ -361,6 +362,8 @@ class _Parser:
             if len(arguments) < 2:
                 self._refuse(at, f"{name} takes two or more values of one row; no function looks at other rows")
             kind, nodes = self._alike(arguments)
+            if fixed := [each for each, node in zip(arguments, nodes, strict=True) if not node.columns][1:]:
+                self._refuse(fixed[0], f"{name} takes one constant; write numbers without commas, as in 1000.5")
             return self._node(at, name, kind, *nodes)
         if len(arguments) != 1:
             self._refuse(at, f"{name} takes one argument")

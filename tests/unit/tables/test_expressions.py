@@ -33,8 +33,8 @@ def computed(value, values=None, **columns):
 def drawn(chance, depth, *, condition=False):
     if not depth and not condition:
         return chance.choice(["a", "b", "2", "0.5", "-1"])
-    numbers = ["{n} + {n}", "{n} - {n}", "{n} * {n}", "min({n}, {n})", "max({n}, {n}, {n})", "abs({n})", "-{n}", "{c}"]
-    forms = ["{n} < {n}", "{n} == {n}", "{n} <= {n} != {n}", "{n} in (1, -1)", "{n} not in [2]"]
+    numbers = ["{n} + {n}", "{n} - {n}", "{n} * {n}", "min(a - {n}, {n})", "max(a, {n}, b)", "abs({n})", "-{n}", "{c}"]
+    forms = ["a * {n} < {n}", "{n} == b", "{n} <= a * {n} != {n}", "a * {n} in (1, -1)", "b * {n} not in [2]"]
     forms += ["{c} and {c}", "{c} or {c} or {c}", "not {c}"] * bool(depth)
     form = chance.choice(forms if condition else [*numbers, "{n} if {c} else {n}"])
     return re.sub(r"\{(.)\}", lambda part: f"({drawn(chance, max(depth - 1, 0), condition=part[1] == 'c')})", form)
@@ -96,6 +96,9 @@ def federation(**fields):
         ("a = 1", "a ▶= 1.*write '=='"),
         ("a > 1 & b > 1", "write 'and'"),
         ("a == 1 or 2", r"or ▶2.*COLUMN in \(1, 2\)"),
+        ("a == 0 or 1", r"or ▶1.*COLUMN in \(1, 2\)"),
+        ("stage in ('I' 'I')", "'I'▶ 'I'.*a comma is missing"),
+        ("min(a, 100,000) > 1", "100,▶000.*without commas"),
         ("a > 1,5", "decimals have a point"),
         ("a == None", "write missing"),
         ("fu.date > 1", "backticks"),
@@ -148,6 +151,7 @@ UNSCALED = {"statistics": "Disabled", "scaling": "None"}
         ({"target": "a"}, {"derived": [{"name": "c", "value": "a > b"}]}, "is derived from 'a'"),
         (UNSCALED, {"where": "a > 1", **NOISE}, "where cannot be combined with differential privacy"),
         ({**UNSCALED, "target": "c"}, {"derived": [{"name": "c", "value": "seen - seen"}], **NOISE}, "derived target"),
+        (UNSCALED, {"derived": [{"name": "c", "value": "None if a == 83 else 1"}], **NOISE}, "'c' needs min and max"),
         ({}, {"analyses": [{"name": "t", "type": "Table", "where": "c"}]}, "analysis 't': where: character 1"),
         ({}, {"analyses": [{"name": "t", "type": "Table", "columns": ["seen"]}]}, "only expressions can read it"),
     ],
