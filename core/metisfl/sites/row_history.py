@@ -45,7 +45,7 @@ class RecordedSet:
     snapshot: str
     bitmap: str
     columns: tuple[str, ...] = ()
-    """Those that are summed over exactly these rows."""
+    """Those that are summed over exactly these rows, and then those from which they are derived."""
 
     is_part: bool = False
     """The rows of one column, which are fewer than those of its analysis."""

@@ -44,6 +44,9 @@ class UsedRows:
     of_columns: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
     """By analysis and column: its rows, if the analysis sums over fewer of them than its set has."""
 
+    sources: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By derived column: those from which it is computed."""
+
     conditions: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
     """By analysis, and by their words: the sets of rows that its expressions treat differently from the others."""
 

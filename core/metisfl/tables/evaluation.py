@@ -24,6 +24,12 @@ Mask: TypeAlias = NDArray[np.bool_]
 _LARGEST = 1e24
 """As for the numbers in a file."""
 
+_FEW = 10
+_NEARLY_ALL = 0.95
+"""A number singles out up to `_FEW` rows, and up to one in `_FEW`, if they have this share of its spread."""
+
+_EXTREME = "extreme values"
+
 _NUMERIC: Mapping[str, Callable[..., Any]] = {
     "+": np.add,
     "-": np.subtract,
@@ -64,6 +70,9 @@ class Trace:
     conditions: dict[Place, Mask] = field(default_factory=dict)
     """Each set of rows that the expression treats differently from the others."""
 
+    finds_extremes: bool = False
+    """Whether `conditions` also gets the sets of `Evaluation.extremes`."""
+
     def include(self, other: Trace, rows: Mask) -> None:
         for own, theirs in ((self.faults, other.faults), (self.conditions, other.conditions)):
             for place, found in theirs.items():
@@ -84,7 +93,7 @@ class Selection(NamedTuple):
 class Evaluation:
     """A table's derived columns, each computed when it is first needed. `columns`: as they were read, with `size` rows.
 
-    `clips`: derived numbers are moved to their bounds, and are no faults beyond them.
+    `clips`: derived numbers beyond their bounds are moved to these, and do not become missing.
     """
 
     def __init__(self, recipe: Recipe, columns: Columns, size: int, *, clips: bool = False) -> None:
@@ -107,6 +116,16 @@ class Evaluation:
                 self._floats(name)
                 trace.include(self._derived[name][1], rows)
         return trace
+
+    def extremes(self, names: Iterable[str], rows: Mask) -> Trace:
+        """As `trace`, and with the few rows that arithmetic singles out among `rows`, as in exp(age). Each operation is
+        judged, because adding another column would hide them."""
+        trace, needed = Trace(finds_extremes=True), self.recipe.behind(names := list(names))
+        for formula in (each for name, each in self.recipe.formulas.items() if name in needed):
+            self._compute(formula, rows, trace)
+        found = self.trace(names, rows)
+        found.conditions |= {place: each for place, each in trace.conditions.items() if place.part == _EXTREME}
+        return found
 
     def select(self, criteria: Sequence[Node], among: Mask | None = None) -> Selection:
         left = np.ones(self.size, np.bool_) if among is None else among
@@ -133,14 +152,13 @@ class Evaluation:
         formula, declared, trace = self.recipe.formulas[name], self.recipe.columns[name], Trace()
         values = self._compute(formula, np.ones(self.size, np.bool_), trace)
         low, high = float(declared.min or -_LARGEST), float(declared.max or _LARGEST)
-        if self._clips:
-            return values.clip(low, high), trace
         for rows, why in (
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
         ):
-            values = _without(values, rows, Place(formula, why), rows, trace)
-        return values, trace
+            valid = _without(values, rows, Place(formula, why), rows, trace)
+            values = values if self._clips else valid
+        return values.clip(low, high) if self._clips else values, trace
 
     def _compute(self, node: Node, rows: Mask, trace: Trace) -> Floats:
         """The values in `rows` are right. Those in other rows are not used, and leave no trace."""
@@ -148,6 +166,8 @@ class Evaluation:
             values = self._operate(node, rows, trace)
         if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
             _divide(trace, node, rows, true=values == 1, false=values == 0)
+        elif trace.finds_extremes and _reshapes(node) and (few := _extreme(values, rows)).any():
+            _add(trace.conditions, Place(node, _EXTREME), few)
         return values
 
     def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
@@ -207,6 +227,25 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
         _divide(trace, node, rows, true=np.abs(values) > 0)  # A product of conditions is their conjunction.
     invalid = ~np.isfinite(values) & ~_missing(arguments)
     return _without(values, invalid, Place(node, "is not a finite number"), rows, trace)
+
+
+def _reshapes(node: Node) -> bool:
+    """Whether the operation does more with a number than to shift or scale it."""
+    varying = [each for each in node.arguments if each.columns]
+    if node.operation in ("+", "-", "*", "negative", "same"):
+        return len(varying) > 1
+    return node.type.kind is Kind.NUMBER and bool(node.arguments[1].columns if node.operation == "/" else varying)
+
+
+def _extreme(values: Floats, rows: Mask) -> Mask:
+    """The few of `rows` that have nearly all of the distances from the median, if there are such."""
+    found, at = np.zeros_like(rows), np.flatnonzero(rows & ~np.isnan(values))
+    if few := min(_FEW, len(at) // _FEW):
+        distances = np.abs(values[at] - np.median(values[at]))
+        largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
+        if largest[0] and (enough := largest.cumsum() >= _NEARLY_ALL * distances.sum()).any():
+            found[at] = distances >= largest[enough.argmax()]
+    return found
 
 
 def _missing(arguments: Iterable[Floats]) -> Mask:

@@ -68,11 +68,12 @@ class _Study:
         entries = {each.name: each.model_dump_json(exclude={"name"}) for each in read_analyses(terms.analyses)}
         for analysis, entry in (entries or {TABLE: terms.table}).items():
             own = parts.get(analysis, {})
-            columns = tuple(name for name in used.columns.get(analysis, ()) if name not in own)
+            columns = _with_sources([name for name in used.columns.get(analysis, ()) if name not in own], used)
             whole = RecordedSet(terms.federation, run, analysis, _digest(entry), 0, "", "", columns)
             self.rows |= {replace(whole, variant=at): rows for at, rows in enumerate(sets[analysis])}
             self.rows |= {replace(whole, condition=words): rows for words, rows in conditions.get(analysis, {}).items()}
-            self.rows |= {replace(whole, columns=(name,), is_part=True): rows for name, rows in own.items()}
+            for name, rows in own.items():
+                self.rows[replace(whole, columns=_with_sources([name], used), is_part=True)] = rows
         # A site without rows for an analysis adds zeros.
         self.rows = {each: rows for each, rows in self.rows.items() if rows.any()}
 
@@ -206,7 +207,7 @@ class SimilarRows:
         if analysis == TABLE or similar.own.condition or similar.other.condition:
             return PolicyError(
                 "rowSets",
-                f"the criteria or conditions of {_subject(analysis)} single out fewer than {self._min_count} persons, "
+                f"the expressions of {_subject(analysis)} single out fewer than {self._min_count} persons, "
                 f"alone or with earlier ones; change them, or ask the site's steward to add {exception} to the "
                 "policy's rowSetExceptions",
             )
@@ -229,6 +230,11 @@ class SimilarRows:
                 self._log.warning("%s. The rows of this study are not recorded, nor compared with earlier ones", error)
                 self._record = None
         return action(self._in_memory)
+
+
+def _with_sources(columns: Sequence[str], used: UsedRows) -> tuple[str, ...]:
+    """A derived column can be another one under a new name."""
+    return tuple(dict.fromkeys(chain(columns, *(used.sources.get(name, ()) for name in columns))))
 
 
 def _in_words(recorded: RecordedSet) -> str:

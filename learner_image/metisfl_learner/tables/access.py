@@ -163,6 +163,8 @@ class TableAccess:
             persons = None if spec.person is None else rows.digests
             conditions = {TABLE: whole.conditions(names, kept)}
             self.used_rows.append(UsedRows(contents, persons, {TABLE: [kept]}, {TABLE: names}, conditions=conditions))
+        for problem in whole.replaced(names) if self.clips else ():
+            log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
         if recipe.where:
             log.info("%s: %d of %d rows meet spec.where", rows.name, kept.sum(), len(kept))
         part = rows if self.group is None else self.group.part_of(rows)

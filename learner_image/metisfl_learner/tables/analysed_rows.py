@@ -135,6 +135,8 @@ class AnalysedRows:
         self._digests = file.contents, None if table.person is None else file.split.rows.digests
         self._columns, self.rows = self._own.columns, len(self._own.held_out)
         self._digest_file = digest_file
+        recipe = recipe_of(table)
+        self._sources = {name: sorted(recipe.behind([name]) - {name}) for name in recipe.formulas}
         self._used_rows: UsedRows | None = None
         self._unknown_rows: dict[str, Exception] = {}
         self._current: tuple[str, Rows, Sizes] | None = None
@@ -162,6 +164,7 @@ class AnalysedRows:
                         for name, each in self._analyses.items()
                         if name not in self._unknown_rows
                     },
+                    self._sources,
                     {name: self._whole.conditions(self._analyses[name], some) for name, some in sets.items() if some},
                 )
             if isinstance(asked, Step) and asked.analysis in self._unknown_rows:

@@ -21,6 +21,9 @@ _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct",
 _YEARS = range(1800, 2200)
 """Others are typing errors, or codes such as 9999-12-31."""
 
+_DAY_ZERO = day_of(datetime.date(1899, 12, 31))
+"""Spreadsheets and databases write this day, the one before or the one after for an empty date."""
+
 
 def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
     """Days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
@@ -38,7 +41,27 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
             f"Correct it, or name the column's format, as in {own.parameter('dates', 'DD.MM.YYYY')}"
         )
         raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
+    distances = np.abs(found - _DAY_ZERO)
+    if (empty := distances <= 1).any() and not ((distances > 1) & (distances < 5 * 365)).any():
+        text = texts[positions[at := int(empty.argmax())]].strip()
+        problem = f"{shown(text)} is far from all other dates, and is what some programs write for an empty one"
+        raise CellError(at, problem + own.missing_advice(text), int(empty.sum()))
+    is_iso = np.array([bool(patterns[0].fullmatch(each.strip().lower())) for each in texts], np.bool_)[positions]
+    if (doubtful := _perhaps_swapped(found, is_iso)).any():
+        problem = (
+            f"{shown(texts[positions[at := int(doubtful.argmax())]])} stands among dates in the format "
+            f"{notation.dates}, so a spreadsheet may have swapped its day and month; export the column in one format"
+        )
+        raise CellError(at, problem, int(doubtful.sum()))
     return np.asarray(found)
+
+
+def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    """A spreadsheet that expects the other order converts 03/04/2020 wrongly, and leaves 25/04/2020 as a text."""
+    known = ~np.isnan(days)
+    dates = days[converted := known & is_iso].astype("datetime64[D]")
+    could_be_months = (dates - dates.astype("datetime64[M]")).astype(np.int64) < len(_MONTHS)
+    return converted & bool((known & ~is_iso).any() and could_be_months.all())
 
 
 def _day(text: str, patterns: list[re.Pattern[str]]) -> float:

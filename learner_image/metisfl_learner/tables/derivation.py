@@ -13,6 +13,7 @@ from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import Recipe
 from metisfl.spec.table import TableSpec
 from metisfl.tables.evaluation import Evaluation, Mask, Selection, Trace
+from metisfl.text import plural
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.reading import Rows
 
@@ -42,6 +43,11 @@ class Derivation:
                 error.shared = f"in some row, {node.text} {why}; exclude such rows with where, or use if-else"
                 raise error
 
+    def replaced(self, names: Iterable[str]) -> list[str]:
+        """With `clips`: which values of these columns were not valid. Only the site's log may say so."""
+        faults = self.evaluation.trace(names, self.selection.kept).faults.items()
+        return [f"in {plural(int(rows.sum()), 'row')}, {node.text} {why}" for (node, why), rows in faults if rows.any()]
+
     def require_rows(self) -> None:
         """For statistics, training and validation. To an analysis, a site without rows adds zeros."""
         if not self.selection.kept.any():
@@ -67,7 +73,7 @@ class Derivation:
     def conditions(self, names: Iterable[str], rows: Mask, *traces: Trace) -> dict[str, RowSet]:
         """By their words: the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart."""
         found: dict[str, RowSet] = {}
-        for trace in (self.selection.trace, *traces, self.evaluation.trace(names, rows)):
+        for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows)):
             for (node, part), each in trace.conditions.items():
                 words = f"'{node.text}' ({part})"
                 while words in found and not np.array_equal(found[words], each):

@@ -189,6 +189,8 @@ def date_pattern(form: str) -> re.Pattern[str]:
     fields = [part[0] for part in parts if part[0].isalnum()]
     if sorted(fields) != ["D", "M", "Y"] or "YYYY" not in parts:
         raise TableError(f"{PREFIX}dates is '{form}'; it must have DD, MM or MMM, and YYYY, such as DD.MM.YYYY")
+    if re.fullmatch("YYYY-D+-MM?", "".join(parts)):
+        raise TableError(f"{PREFIX}dates is '{form}', which cannot be told from YYYY-MM-DD; convert the dates")
     # Without separators, 2020111 would have two readings.
     digits = r"\d\d?" if len(parts) > 4 or "MMM" in parts else r"\d\d"
     widths = {"YYYY": r"\d{4}", "MMM": "[a-z]{3}"}

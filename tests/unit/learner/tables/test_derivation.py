@@ -1,6 +1,7 @@
 """Sites apply `where` and `derived` to their files, under their policies."""
 
 import json
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -143,6 +144,22 @@ def test_a_doubtful_date_is_refused(cell):
         table(federation(DATES, **DAYS).spec, pd.DataFrame({"in.dt": ["2020-01-01"], "out": [cell]}))
 
 
+@pytest.mark.parametrize(
+    ("form", "cells", "message"),
+    [
+        ("DD/MM/YYYY", ["2020-03-04", "25/04/2020"], "may have swapped its day and month"),
+        ("DD/MM/YYYY", ["2020-03-14", "25/04/2020"], None),
+        ("YYYY-DD-MM", ["2020-02-01", "2020-13-01"], "cannot be told from YYYY-MM-DD"),
+        (None, ["2020-03-04", "1899-12-30"], "write for an empty one.*table.missing.out"),
+        (None, ["1901-01-01", "1900-01-01"], None),
+    ],
+)
+def test_a_column_of_dates_with_two_readings_is_refused(form, cells, message):
+    frame = pd.DataFrame({"in.dt": "2020-01-01", "out": cells})
+    with pytest.raises(TableError, match=message) if message else nullcontext():
+        table(federation(DATES, **DAYS).spec, frame, form and {"table.dates": form})
+
+
 def test_training_and_prediction_get_the_same_inputs(file, tmp_path):
     derived = [{"name": "heavy", "value": "weight > 80"}, {"name": "years", "value": "log(age - 39)"}]
     columns = [{"name": name, "auxiliary": True} for name in ("age", "weight")]
@@ -176,6 +193,14 @@ def test_a_value_that_cannot_be_computed_is_refused_unless_answers_have_noise(fi
     with pytest.raises(TableError, match=r"row 2 \(the first of 60 such rows\): log\(age - 40\) is not a finite"):
         table(spec, file)
     assert set(table(spec, file, clips=True).train.x[:, 2].round(1).tolist()) == {1.5, np.float32(2.3).item(), 3}
+
+
+def test_with_noise_only_the_log_of_the_site_names_replaced_values(file):
+    spec = federation(table=UNSCALED, derived=[{"name": "it", "value": "age + 0", "min": "0", "max": "80"}]).spec
+    log, warn = Mock(), Mock()
+    TableAccess(table_of(spec), clips=True).read(file, Share.of(0, None), FileOptions(), None, log, warn)
+    assert "in 1 row, age + 0 is above its max of 80" in log.warning.call_args.args
+    warn.assert_not_called()
 
 
 def test_a_limit_means_the_same_for_float32():
@@ -212,13 +237,37 @@ KINDS = pytest.mark.parametrize("kind", [{}, {"analyses": [{"name": "all", "type
         "(age >= 65) - (age >= 66)",
         "(age < 45) * (weight > 68) * weight",
         "age < 45 and weight > 68",
+        "weight * exp(age - 50)",
+        "weight + 0 ** ((age - 83) ** 2) / 1000",
+        "1 / (1 + 1e9 * (age - 65) ** 2)",
     ],
 )
 def test_a_condition_that_singles_out_a_few_persons_is_refused(file, kind, value):
     derived = [{"name": "it", "value": value, "auxiliary": True}, {"name": "shown", "value": "it + weight"}]
-    with pytest.raises(PolicyError, match=r"spec\.rowSets: the criteria or conditions"):
+    with pytest.raises(PolicyError, match=r"spec\.rowSets: the expressions"):
         take_part(file, derived=derived, **kind)
     take_part(file, {"rowSets": "Warn"}, derived=derived, **kind)
+
+
+@KINDS
+def test_arithmetic_is_judged_in_the_rows_that_are_used(file, kind):
+    usual = ("weight / (age / 100) ** 2", "log(weight) * age", "exp(age / 10)", "weight ** 3")
+    take_part(file, derived=[{"name": f"it{at}", "value": each} for at, each in enumerate(usual)], **kind)
+    with pytest.raises(PolicyError, match=r"spec\.rowSets: the expressions"):
+        take_part(file, derived=[{"name": "it", "value": "exp(age - 70)"}], where="age < 70", **kind)
+
+
+def test_the_rows_of_a_column_are_compared_under_its_new_name(file):
+    rows = pd.read_csv(file)
+    rows.assign(one=rows.age[30:], other=rows.age[31:]).to_csv(file, index=False)
+
+    def describe(name):
+        derived, analysis = {"name": f"with-{name}", "value": f"weight + 0 * {name}"}, {"columns": [f"with-{name}"]}
+        take_part(file, columns=["weight", name], derived=[derived], analyses=[MEAN | analysis])
+
+    describe("one")
+    with pytest.raises(PolicyError, match=r"spec\.rowSets"):
+        describe("other")
 
 
 @KINDS
