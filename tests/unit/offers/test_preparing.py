@@ -196,6 +196,12 @@ def test_a_steward_learns_before_approval_that_an_expression_fails(tmp_path, fie
     assert [detail in each for _, each in found] == ([True] if detail else [])
 
 
+def test_the_weights_of_a_mock_run_name_its_renamed_model(tmp_path):
+    weighted = {"name": "table", "type": "Table", "weights": {"from": "odds"}}
+    model, table = mock.mocked(federation(**STUDY | {"analyses": [ODDS, weighted]}), tmp_path).spec.analyses
+    assert table.weights.from_ == model.name == "mock-odds"
+
+
 def test_a_mock_run_reaches_no_site_and_no_place_for_real_results(tmp_path):
     real = federation(
         **STUDY, output={"url": "s3://real/results"}, privacy={"secureAggregation": {"minContributors": 3}}

@@ -52,6 +52,8 @@ def mocked(federation: Federation, root: Path) -> Federation:
         fields.pop(name, None)
     for analysis in fields.get("analyses") or ():
         analysis["name"] = _marked(analysis["name"], 63)
+        if weights := analysis.get("weights"):
+            weights["from"] = _marked(weights["from"], 63)
     masks = spec.secure_aggregation
     needed = max(spec.selection.min_learners or 1, masks.min_contributors if masks else 1)
     for part in (fields.setdefault("learner", {}), *fields["learnerGroups"]):
