@@ -56,7 +56,7 @@ spec:
       time: days
       event: event
       terms: [hormon, age, tumour, log_nodes]
-      baseline: {cuts: ["730", "1095"]}
+      baseline: {cuts: ["365"]}
   learnerGroups:
     - {name: rotterdam, parameters: {data: data/rotterdam.csv, table.heading.size_class: size}}
     - {name: gbsg, parameters: {data: data/gbsg.csv, table.heading.size_mm: size}}

@@ -176,7 +176,7 @@ class Hazards(Regression):
             problems.append(Problem(reason=ProblemReason.NOT_PROPORTIONAL, message=message, terms=names))
         return self.result(
             totals,
-            [*problems, *self.further_problems(totals, own)],
+            [*problems, *self.further_problems(totals, fit)],
             terms=terms,
             proportional_hazards=tests,
             log_likelihood=None if self.spec.weights else float(totals["likelihood"]),

@@ -10,9 +10,9 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses import newton, site_effects
-from metisfl.analyses.built_in import MIN_SITES, Floats, listed, named, symmetric, triangle
+from metisfl.analyses.built_in import MIN_SITES, Floats, named, symmetric, triangle
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows
-from metisfl.analyses.regression import MOST_DIAGNOSED, ONLY_POOLED, Regression, meat_of
+from metisfl.analyses.regression import Regression, meat_of
 from metisfl.api.analyses import Problem, ProblemReason, RegressionResult
 from metisfl.spec.analyses import AnalysisSpec, Errors, Family, Sites
 from metisfl.spec.table import TableSpec
@@ -154,8 +154,7 @@ class Glm(Regression):
         score = design @ residuals
         sums: dict[str, ArrayLike] = {}
         if self.has_diagnostics(question):
-            with_terms = self.is_small_enough_to_diagnose and ONLY_POOLED not in question
-            sums |= site_effects.pooling_sums(score, information, with_terms=with_terms)
+            sums |= self.pooling_sums(score, information, question)
         if self.is_stratified:
             score, information, means = site_effects.within_site(score, information)
             design = design[1:] - means[:, None] if self.wants_meat(question) else design
@@ -213,26 +212,8 @@ class Glm(Regression):
         if self.is_stratified and self.both_outcomes and totals["rows"] < _ROWS_PER_SITE * totals["strata"]:
             message = f"the sites have fewer than {_ROWS_PER_SITE} rows on average, so odds ratios are too far from 1"
             return [Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)]
-        if "site_excess" not in totals:
-            return []
         dispersion = max(float(totals.get("pearson", 0)) / freedom, 1) if self.has_events else mean_deviance
-        if self.is_robust:  # Weights and clusters change the variance of a site's score by about this factor.
-            dispersion = float(totals["meat"][0] / totals["information"][0])
-        if "within_score" not in totals:
-            cause = "a term varies at too few sites" if self.is_small_enough_to_diagnose else None
-            message = (
-                "the sites' outcomes differ, which may confound the estimates; they were not compared with those "
-                f"within the sites, because {cause or f'the model has more than {MOST_DIAGNOSED} terms'}"
-            )
-            differ = site_effects.outcomes_differ(totals, dispersion)
-            return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if differ else []
-        if not (names := self._names(site_effects.confounded(totals, fit, dispersion))):
-            return []
-        message = (
-            f"the sites' outcomes differ, and within the sites, the estimates of {listed(names)} would differ by more "
-            "than half a standard error, or not exist; set sites to Intercepts to adjust for the site"
-        )
-        return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)]
+        return self.confounding(totals, fit, dispersion, "set sites to Intercepts")
 
     def _at(self, eta: Floats, y: Floats) -> tuple[Floats, Floats, Floats]:
         """Each row's deviance, residual and variance, at the linear predictor `eta`."""

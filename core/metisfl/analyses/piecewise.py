@@ -7,19 +7,22 @@ d·η - t·exp(η), so an event at time 0 needs no logarithm. The logarithms of 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import compress
 from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import Floats, listed, named, presence, triangle
+from metisfl.analyses.built_in import CODES, Counts, Floats, listed, named, presence, triangle
 from metisfl.analyses.cox import Hazards
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.regression import meat_of
 from metisfl.api.analyses import Problem, ProblemReason
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
+
+_AT_RISK = "at risk by "
 
 
 class _Prepared(NamedTuple):
@@ -50,10 +53,12 @@ class PiecewiseCox(Hazards):
         super().check(rows, min_count)
         if not self.masked:
             refuse_small(self._piece_counts(rows), min_count, "events or persons at risk in a piece of the baseline")
+            for name, counts in self._at_risk(rows).items():
+                refuse_small(counts, min_count, f"persons with a value of '{name}' in a piece of the baseline")
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
         sums = {"piece_events": self._piece_counts(rows)[0], "piece_times": self._exposure(rows).sum(axis=1)}
-        return super().describe(rows) | sums
+        return super().describe(rows) | sums | {_AT_RISK + name: each for name, each in self._at_risk(rows).items()}
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         return super().survey(rows, question) | presence(question, pieces=self._piece_counts(rows)[0])
@@ -65,6 +70,13 @@ class PiecewiseCox(Hazards):
             count = "no" if self.table.min_count == 1 else f"fewer than {self.table.min_count}"
             message = f"{self._piece(lacking)} has {count} events, so no model was fitted; remove one of its cuts"
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
+        for name in (each.removeprefix(_AT_RISK) for each in totals if each.startswith(_AT_RISK)):
+            if (small := np.asarray(self.small(totals[_AT_RISK + name]).any(axis=0))).any():
+                message = (
+                    f"{self._piece(small)} has fewer than {self.table.min_count} persons with a value of '{name}', so "
+                    "no model was fitted: its sums would show their times; merge values, or remove the cut at its start"
+                )
+                return Problem(reason=ProblemReason.SMALL_GROUP, message=message, terms=[name])
         if (few := self.of_few_sites(question, totals, "pieces")).any():
             return self.few_sites(question, "no model was fitted", f"events in {self._piece(few)}")
         return None
@@ -92,12 +104,19 @@ class PiecewiseCox(Hazards):
         sums: dict[str, ArrayLike] = {"likelihood": float((prepared.events * eta).sum() - expected.sum())}
         if self.wants_meat(question):
             sums["meat"] = triangle(meat_of(scores, prepared.persons))
-        return sums | self.split(scores.sum(axis=1), information, len(beta)) | {"varying": prepared.varying}
+        score = scores.sum(axis=1)
+        if self.has_diagnostics(question):
+            # An intercept, which acts on all pieces, takes the place of the first one.
+            change = np.eye(len(beta), len(score))
+            change[0, :pieces] = 1
+            sums |= self.pooling_sums(change @ score, change @ information @ change.T, question)
+        return sums | self.split(score, information, len(beta)) | {"varying": prepared.varying}
 
     def further_problems(self, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
         sizes = [len(each.values or "1") for each in self.variables]
         varying = np.split(totals["varying"], np.cumsum(sizes)[:-1])
-        estimated = {term.column for term, is_kept in zip(self.terms, fit.kept, strict=True) if is_kept}
+        kept = compress(self.terms, fit.kept[self.hidden_coefficients :])
+        estimated = {name for term in kept for name in self.design.columns_of(term)}
         names = [
             column.name
             for (column, rows), sites in zip(self.counts_of_levels(totals), varying, strict=True)
@@ -109,6 +128,8 @@ class PiecewiseCox(Hazards):
                 "estimate includes all other differences between the sites"
             )
             yield Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)
+        else:
+            yield from self.confounding(totals, fit, 1, "remove baseline")
 
     def contribute_to_fit(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         if "levels" not in rows.cache:
@@ -120,6 +141,26 @@ class PiecewiseCox(Hazards):
         for column in self.variables:
             values = self.values(rows, column.name)
             yield from [values] if column.values is None else (values == at for at in range(len(column.values)))
+
+    def _at_risk(self, rows: Rows) -> dict[str, Counts]:
+        """For each column and each interaction of categories, of shape (groups, pieces): the persons at risk. The
+        information has the time at risk of each group in each piece."""
+        reached, persons = (self._exposure(rows) > 0).sum(axis=0), self.persons(rows)
+
+        def count(group: NDArray[np.bool_]) -> Counts:
+            last = reached[group]
+            if persons is not None:
+                np.maximum.at(last := np.zeros(len(persons), np.int64), persons[group], reached[group])
+            return np.bincount(last, minlength=self.hidden_coefficients + 1)[:0:-1].cumsum()[::-1]
+
+        counts = {}
+        for column in self.variables:
+            values, levels = self.values(rows, column.name), range(len(column.values or ()))
+            groups = (values == at for at in levels) if levels else (values != code for code in CODES)
+            counts[column.name] = np.array(list(map(count, groups)))
+        for entry, cells, size in self.design.cells(lambda name: self.values(rows, name)):
+            counts[entry] = np.array([count(cells == at) for at in range(size)])
+        return counts
 
     def _in_piece(self, rows: Rows) -> NDArray[np.bool_]:
         """Shape (pieces, rows): where each row ends. A piece includes its end."""

@@ -15,11 +15,11 @@ from itertools import compress
 from typing import Any
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Floats, listed, named
+from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named
 from metisfl.analyses.design import Design
-from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows
+from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.analyses.site_effects import logistic_intercept
 from metisfl.analyses.weighted_table import WeightedTable
 from metisfl.api.analyses import (
@@ -95,21 +95,31 @@ class Weighted(BuiltIn):
             weights = self._weights(rows, beta)
             bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
             own, of_balance = (replace(rows, cache={}, weights=bounded) for _ in range(2))
+            capped = self._capped(rows, weights > bounded)
             if not self.masked:
+                refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
                 self._inner.check(own, self.table.min_count)
                 self._balance.check(of_balance, self.table.min_count)
             flags = [(weights > bounded).any(), (rows.complete(*self._of_model) & ~self.used(rows)).any()]
-            rows.cache.update(propensity=beta.tolist(), weighted=(own, of_balance, np.array(flags)))
-        own, of_balance, flags = rows.cache["weighted"]
+            sums = {"weight_flags": np.array(flags), "capped": capped}
+            rows.cache.update(propensity=beta.tolist(), weighted=(own, of_balance, sums))
+        own, of_balance, sums = rows.cache["weighted"]
         if "balance" in question:
             return self._inner.contribute(own, question)
-        return {**self._balance.contribute(of_balance, question), "weight_flags": flags}
+        return {**self._balance.contribute(of_balance, question), **sums}
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
         if "propensity" not in question:
             message = f"there are no weights, and so no result: analysis '{self._options.from_}' lacks an estimate"
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
         if "balance" not in question:
+            if self.small(_judged(totals["capped"])).any():
+                message = (
+                    f"there is no result: in a group, fewer than {self.table.min_count} rows have weights on one side "
+                    f"of weights.max ({self._options.largest}), and a result with other weights would differ by their "
+                    "values; raise or lower weights.max, or use the estimand Overlap"
+                )
+                return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
             table = self._balance.step(question, totals)
             return table if isinstance(table, Question) else self._after_balance(question, totals, table)
         result = self._inner.step(question, totals)
@@ -130,6 +140,15 @@ class Weighted(BuiltIn):
         if self._options.estimand is Estimand.ATT:
             return np.where(treated, 1.0, against)
         return np.asarray(against / (1 + against) if self._options.estimand is Estimand.OVERLAP else 1 + against)
+
+    def _capped(self, rows: Rows, is_capped: NDArray[np.bool_]) -> Counts:
+        """Shape (groups, arms, 2): the persons whose weights are as computed, and those whose weights were lowered."""
+        shape = (len(self.groups), 2, 2)
+        cells = 4 * self.group_of(rows) + 2 * (self.events(rows, self._treatment) == 1) + is_capped
+        if rows.persons is not None:
+            persons = np.unique(rows.persons[self.used(rows)], return_inverse=True)[1]
+            cells = np.unique(persons * math.prod(shape) + cells) % math.prod(shape)
+        return np.bincount(cells, minlength=math.prod(shape)).reshape(shape)
 
     def _after_balance(self, question: Question, totals: Arrays, table: TableResult) -> Question | Result:
         if any(group.weight is None for group in table.groups):
@@ -181,6 +200,13 @@ class Weighted(BuiltIn):
                 f"{_IMBALANCE} standard deviations; add splines or interactions to analysis '{self._options.from_}'"
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
+        if names := list(dict.fromkeys(each.column for each in weighting.balance if each.after is None)):
+            message = (
+                f"after weighting, the groups of '{self._treatment}' may still differ in {listed(names)}: the balance "
+                "is withheld, because a few rows or sites would make it up; merge rare values, transform extreme "
+                "ones, or use the estimand Overlap"
+            )
+            yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)
 
     def _without_result(self, problems: list[Problem]) -> AnalysisResult:
         spec = self.spec
@@ -193,3 +219,9 @@ class Weighted(BuiltIn):
                 return SurvivalResult(time=named(spec.time), event=named(spec.event), time_step=step, **fields)
         fields |= {"type": spec.type.value, "family": spec.family}
         return RegressionResult(method="Weighted regression", outcome=named(spec.outcome or spec.event), **fields)
+
+
+def _judged(capped: Counts) -> Counts:
+    """The counts of the groups in which a weight was lowered. Two results whose weights differ only in these rows, or
+    only in the others, would give their sums."""
+    return np.asarray(capped[capped[..., 1] > 0])

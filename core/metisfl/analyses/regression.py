@@ -21,7 +21,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-from metisfl.analyses import design_review, heterogeneity, newton
+from metisfl.analyses import design_review, heterogeneity, newton, site_effects
 from metisfl.analyses.built_in import (
     CODES,
     MIN_SITES,
@@ -87,6 +87,9 @@ class Regression(BuiltIn):
 
     is_count: bool = False
     """A row can have several events."""
+
+    is_alone: bool = False
+    """This is one site's own fit, for `heterogeneity`."""
 
     @abstractmethod
     def outcome(self, rows: Rows) -> Floats:
@@ -278,14 +281,13 @@ class Regression(BuiltIn):
         if "own_estimates" not in rows.cache:
             alone, own = copy.copy(self), replace(rows, cache={})
             alone.spec, alone.masked = self.spec.model_copy(update={"heterogeneity": None}), True
+            alone.is_alone = True
             found: Question | RegressionResult = Question(**{MIN_SITES: 1})
             while isinstance(found, Question):
                 sums = alone.contribute(own, found)
                 found = alone.step(found, {name: np.asarray(each) for name, each in sums.items()})
-            # Beside a collinear interaction or part of a spline, the other terms estimate something else.
-            is_changed = any(term.entry and term.estimate is None for term in found.terms)
-            terms = self.terms if is_changed or not found.terms else found.terms
-            pairs = [(term.estimate, term.standard_error) for term in terms[self.has_intercept :]]
+            terms = (found.terms or self.terms)[self.has_intercept :]
+            pairs = [(term.estimate, term.standard_error) for term in terms]
             rows.cache["own_estimates"] = np.array(pairs, np.float64).T
         return np.asarray(rows.cache["own_estimates"])
 
@@ -315,6 +317,33 @@ class Regression(BuiltIn):
         terms, withheld = self._with_counts(terms, question, totals)
         return terms, [*collinear, *self._faults(fit, totals), *withheld]
 
+    def pooling_sums(self, score: Floats, information: Floats, question: Question) -> dict[str, ArrayLike]:
+        """A site's part of `confounding`. The first coefficient is an intercept."""
+        with_terms = self.is_small_enough_to_diagnose and ONLY_POOLED not in question
+        return site_effects.pooling_sums(score, information, with_terms=with_terms)
+
+    def confounding(self, totals: Arrays, fit: newton.Fit, dispersion: float, remedy: str) -> list[Problem]:
+        """Whether the sites confound a pooled model. `fit` includes the hidden coefficients."""
+        if "site_excess" not in totals:
+            return []
+        if "meat" in totals:  # Weights and clusters change the variance of a site's score by about this factor.
+            dispersion = float(totals["meat"][0] / totals["information"][0])
+        if "within_score" not in totals:
+            cause = "a term varies at too few sites" if self.is_small_enough_to_diagnose else None
+            message = (
+                "the sites' outcomes differ, which may confound the estimates; they were not compared with those "
+                f"within the sites, because {cause or f'the model has more than {MOST_DIAGNOSED} terms'}"
+            )
+            differ = site_effects.outcomes_differ(totals, dispersion)
+            return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message)] if differ else []
+        if not (names := self._names(site_effects.confounded(totals, fit, dispersion)[self.hidden_coefficients :])):
+            return []
+        message = (
+            f"the estimates of {listed(names)} include differences between the sites: within the sites, they would "
+            f"differ by more than half a standard error, or not exist; {remedy} to adjust for the site"
+        )
+        return [Problem(reason=ProblemReason.SITES_CONFOUND, message=message, terms=names)]
+
     def is_binary(self, totals: Arrays) -> bool:
         """Whether the outcome is known to have only 0 and 1."""
         return bool(totals.get("other_outcomes", 1) == 0)
@@ -339,13 +368,14 @@ class Regression(BuiltIn):
 
         Without a whole column, the fit is that of the other columns. Without only some values of a category, these
         would become part of its reference, and the related terms would estimate something else than their names say.
+        At a site alone, no related term estimates what it does at the other sites.
         """
         relations = newton.relations(fit, symmetric(totals["information"]))
         related, columns = relations != 0, [term.column or term.entry for term in self.terms]
         if self.has_intercept:
             related[:, 0] = np.abs(relations @ self.units(question)[0]) > newton.NEGLIGIBLE
         remaining = {column for column, is_kept in zip(columns, fit.kept, strict=True) if is_kept}
-        unknown = ~fit.kept | related[[column in remaining for column in columns]].any(axis=0)
+        unknown = ~fit.kept | related[[self.is_alone or column in remaining for column in columns]].any(axis=0)
         if not (names := self._names(unknown)):
             return unknown, []
         within = " within each site" * self.is_stratified
@@ -478,7 +508,7 @@ class Regression(BuiltIn):
             self.table.min_count,
             stratified=self.is_stratified,
             has_events=self.informs(rows),
-            compares_sites=self.has_intercept and self.is_small_enough_to_diagnose,
+            compares_sites=not self.is_stratified and self.is_small_enough_to_diagnose,
             persons=persons,
             weights=rows.weights,
         )

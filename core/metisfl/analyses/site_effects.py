@@ -1,4 +1,4 @@
-"""A Glm with an intercept for each site, and whether a pooled Glm needs them. Pure.
+"""A Glm with an intercept for each site, and whether the sites confound a pooled model. Pure.
 
 A site eliminates its own intercept from its sums, so the controller gets sums of the other terms only.
 """
@@ -54,25 +54,27 @@ def pooling_sums(score: Floats, information: Floats, *, with_terms: bool) -> dic
     }
 
 
-def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0) -> bool:
-    """The score test of site intercepts. It is conservative without the part of the statistic that is `of_terms`."""
+def outcomes_differ(totals: Arrays, dispersion: float, of_terms: float = 0, explained: int = 0) -> bool:
+    """The score test of site intercepts. It is conservative without the part of the statistic that is `of_terms`.
+    `explained`: the differences between sites for which the model has terms. If these are all, no test can clear it."""
     if totals["strata"] < 2 or not dispersion > 0:
         return False
-    statistic = (float(totals["site_excess"]) + of_terms) / dispersion
-    return chi_square_p(statistic, int(totals["strata"]) - 1) < _SIGNIFICANT
+    freedom, statistic = int(totals["strata"]) - 1 - explained, (float(totals["site_excess"]) + of_terms) / dispersion
+    return freedom < 1 or chi_square_p(statistic, freedom) < _SIGNIFICANT
 
 
 def confounded(totals: Arrays, fit: newton.Fit, dispersion: float) -> NDArray[np.bool_]:
     """The terms whose estimates would move with site intercepts, if the score test finds that the sites differ. The
-    first step of Newton's method tells how far they would move. A term that is constant at each site would have no
-    estimate at all."""
+    first step of Newton's method tells how far they would move. The terms of a combination that is constant at each
+    site would have no estimate at all."""
     found, score, information = np.zeros(len(fit.beta), np.bool_), totals["within_score"], totals["within_information"]
-    information = symmetric(information)
+    unbounded = np.pad(fit.unbounded, (len(fit.kept) - len(fit.unbounded), 0))  # It lacks the pieces of a baseline.
+    information, estimated = symmetric(information), fit.kept & ~unbounded
     kept = newton.estimable(information, floor=1e-3 * float(totals["information"][0]))
     if (covariance := newton.inverse(information, kept)) is None:
         return found
-    shift = covariance @ score
-    if outcomes_differ(totals, dispersion, float(shift @ score)):
-        is_constant = information.diagonal() < 1e-9 * symmetric(totals["information"]).diagonal()[1:]
-        found[1:] = is_constant | (shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:])
-    return found & fit.kept & ~fit.unbounded
+    shift, lost = covariance @ score, estimated[1:] & ~kept
+    if outcomes_differ(totals, dispersion, float(shift @ score), int(lost.sum())):
+        constant = newton.relations(newton.Fit(shift, covariance, kept, unbounded[1:]), information)[lost]
+        found[1:] = constant.any(axis=0) | (shift**2 > _SHIFT**2 * dispersion * fit.covariance.diagonal()[1:])
+    return found & estimated

@@ -52,9 +52,9 @@ class ProblemReason(StrEnum):
     COUNTS_WITHHELD = "CountsWithheld"
     """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
     SITES_CONFOUND = "SitesConfound"
-    """Site intercepts would move an estimate of a pooled Glm by more than half a standard error; the problem names no
-    terms if it is only known that the sites' outcomes differ. Or, with a shared baseline,
-    only different sites have the rows that a term compares."""
+    """Site intercepts would move an estimate of a pooled Glm, or of a Cox with a shared baseline, by more than half a
+    standard error; the problem names no terms if it is only known that the sites' outcomes differ. Or only
+    different sites have the rows that a term compares."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
     SMALL_SAMPLE = "SmallSample"
@@ -64,13 +64,14 @@ class ProblemReason(StrEnum):
     HAZARDS_NOT_TESTED = "HazardsNotTested"
     """The model is complete, but has no such test: a few events make up a term, or it has more than 80 terms."""
     NO_WEIGHTS = "NoWeights"
-    """The propensity model lacks an estimate, or a few rows or sites carry a treatment group. There is no result."""
+    """The propensity model lacks an estimate, a few rows or sites carry a treatment group, or weights.max sets a few
+    rows apart. There is no result."""
     WEIGHTS_CAPPED = "WeightsCapped"
     """Some weights were lowered to weights.max."""
     WEIGHTS_OF_OTHER_ROWS = "WeightsOfOtherRows"
     """The propensity model has rows that the weighted analysis leaves out for a missing value."""
     IMBALANCE = "Imbalance"
-    """After weighting, a column of the propensity model has a standardised difference above 0.1."""
+    """After weighting, a column of the propensity model has a standardised difference above 0.1, or a withheld one."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"

@@ -22,7 +22,7 @@ def test_one_command_gives_the_values_of_r(tmp_path):
     results = json.loads((tmp_path / "study/results.json").read_text())
     for name, key in KEYS_OF_R.items():
         assert_values_of_r("breast", key, results[name])
-    # Each site needs 11 events in a piece, so the example has fewer pieces than R's models.
+    # Only 9 women of the trial with large tumours remain after two years, so the example has fewer pieces than R.
     unstratified = EXPECTED["breast"]["siteIsArm"]["unstratifiedCox"]["terms"]["hormon"][0]
     assert results["external"]["terms"][0]["estimate"] == pytest.approx(unstratified, abs=0.02)
     assert results["hazards"]["excluded"][0]["rows"] == 1436

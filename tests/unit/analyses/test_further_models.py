@@ -156,6 +156,14 @@ def test_heterogeneity_is_that_of_the_sites_own_fits(entry):
     assert tables_of({"it": result})["it_heterogeneity"][0]["iSquared"] == found.i_squared
 
 
+def test_heterogeneity_leaves_out_an_estimate_that_includes_the_effect_of_another_term():
+    frame = cohort().assign(smokes=lambda each: each.drug.where(each.site == 0, each.index % 2))
+    frame["pressure"] += 20 * frame.smokes
+    result = run(frame, **GLM["Gaussian"], terms=["drug", "smokes", "age"], heterogeneity=True)
+    assert [each.sites for each in result.heterogeneity] == [3, 3, 4]
+    assert reasons(result)["SitesWithoutEstimate"] == ["drug", "smokes"]
+
+
 def test_under_masks_the_estimates_of_three_sites_are_not_summed_without_consent():
     frame, entry, log = cohort(), GLM["Binomial"] | {"terms": ["age"], "heterogeneity": True}, []
     frame.loc[frame.site == 0, "ill"] = 1.0
@@ -239,6 +247,34 @@ def test_an_external_control_arm_is_confounded_and_needs_consent_under_masks():
     frame["site"] = frame.site.where(frame.arm == "placebo", 4)
     assert reasons(run(frame, min_sites=3, **entry)).keys() == {"FewSites"}
     assert reasons(run(frame, min_sites=3, consenting=[4], **entry))["SitesConfound"] == ["arm"]
+
+
+@pytest.mark.parametrize("errors", ["Model", "Robust"])
+def test_a_shared_baseline_says_when_the_sites_confound_it(errors):
+    frame, entry = cohort(), COX | {"terms": ["drug"], "baseline": {"cuts": ["100"]}, "errors": errors}
+    frame["drug"] = 1.0 * ((frame.site == 0) | (frame.index % 20 == 0))
+    frame.loc[frame.site == 0, "time"] *= 3
+    assert reasons(run(frame, min_sites=3, **entry))["SitesConfound"] == ["drug"]
+
+
+@pytest.mark.parametrize("entry", [GLM["Binomial"], COX | {"baseline": {"cuts": ["100"]}}], ids=["glm", "baseline"])
+def test_terms_that_explain_all_differences_between_the_sites_are_confounded(entry):
+    frame = cohort().assign(site=lambda each: each.index % 2)
+    frame["ward"] = pd.Categorical.from_codes(2 * frame.site + frame.arm.cat.codes, list("abcd"))
+    assert reasons(run(frame, **entry, terms=["ward", "age"]))["SitesConfound"] == ["ward=c", "ward=d"]
+    assert reasons(run(frame.assign(site=frame.drug), **entry, terms=["drug", "age"]))["SitesConfound"] == ["drug"]
+
+
+@pytest.mark.parametrize(("term", "errors"), [("arm", "Model"), ("drug", "Model"), ("arm", "Clustered")])
+def test_no_sum_has_the_time_of_the_only_person_of_an_arm_in_a_piece(term, errors):
+    frame, log = cohort(), []
+    late = frame.index[(frame.drug == 1) & (frame.time > 400)]
+    if errors == "Clustered":
+        frame["person"] = frame.index.where(~frame.index.isin(late), -1)
+    else:
+        frame.loc[late[1:], "time"] = 399
+    result = run(frame, log=log, **COX, terms=[term, "age"], baseline={"cuts": ["400"]}, errors=errors)
+    assert (reasons(result), len(log)) == ({"SmallGroup": [term]}, 1)
 
 
 def test_each_piece_needs_events():
@@ -335,6 +371,25 @@ def test_a_result_names_the_faults_of_its_weights():
     ).keys()
     assert "WeightsOfOtherRows" in reasons(run(frame.assign(pressure=frame.pressure.mask(frame.index < 50)), **entry))
     assert reasons(run(frame.assign(age=frame.drug), **entry)).keys() == {"NoWeights"}
+
+
+def test_weights_max_does_not_set_one_row_apart():
+    frame, entry = cohort(), {"type": "Table", "by": "arm", "columns": ["pressure"], "propensity": PROPENSITY}
+    assert (weights_of(frame) > 6).sum() == 1
+    entry["weights"] = {"from": "propensity", "max": 6}
+    assert reasons(run(frame, **entry)).keys() == {"NoWeights"}
+    assert reasons(run(frame, min_count=1, **entry)).keys() == {"WeightsCapped"}
+    with pytest.raises(AnalysisError, match=r"one side of weights\.max"):
+        run(frame, masked=False, **entry)
+
+
+def test_a_result_says_that_its_balance_is_unknown():
+    frame = cohort()
+    frame["smokes"] = pd.Categorical(np.where(frame.drug, frame.drug.cumsum() <= 5, frame.index % 20 == 0))
+    entry = WEIGHTED | {"propensity": PROPENSITY | {"terms": ["age", "smokes"]}}
+    result = run(frame, **GLM["Gaussian"], terms=["arm"], **entry)
+    assert result.weighting.balance[-1].after is None
+    assert reasons(result)["Imbalance"] == ["smokes"]
 
 
 @pytest.mark.parametrize(

@@ -135,7 +135,7 @@ def test_a_value_that_is_left_out_does_not_become_the_reference():
     assert [term.name for term in result.terms if term.estimate is None] == ["stage=II", "stage=III"]
     frame["advanced"] = 1.0 * (frame.stage != "I")
     result = run(frame, **LOGISTIC | {"terms": ["advanced", "stage", "age"]})
-    assert reasons(result) == {"Collinear": ["advanced", "stage=II", "stage=III"]}
+    assert reasons(result)["Collinear"] == ["advanced", "stage=II", "stage=III"]
     frame["early"] = 1 - frame.advanced
     assert "Intercept" in reasons(run(frame, **LOGISTIC | {"terms": ["early", "stage"]}))["Collinear"]
 
