@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from metisfl.api.warnings import WarningReason
 from metisfl.logs import ContextLogger
-from metisfl.tables.preparation import is_similar
+from metisfl.tables.preparation import change_of
 from metisfl.wire.codecs import CodecError, Encoding
 from metisfl.wire.layout import Buffer, Layout, LayoutError
 from metisfl.wire.model_files import preparation_in
@@ -90,11 +90,8 @@ class Versions:
                 raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
             committed.input_names = names.extended_by(committed.input_names)
             stored = preparation_in(read_header(file).metadata or {})
-            if stored and committed.store.preparation and not is_similar(stored, committed.store.preparation):
-                message = (
-                    "spec.initialModel was trained with another scaling of the table, and has to adapt to this one"
-                )
-                committed.warnings.add(WarningReason.SCALING_CHANGED, message)
+            if stored and committed.store.preparation and (change := change_of(stored, committed.store.preparation)):
+                committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
             if skipped:
                 committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
             committed.take_layout(layout, unsent)

@@ -101,7 +101,7 @@ class WarningReason(StrEnum):
     SPLIT_BY_POSITION = "SplitByPosition"
     """A run or a learner of an earlier release holds out rows by their position, so its tables must not change."""
     SCALING_CHANGED = "ScalingChanged"
-    """The file of spec.initialModel was trained on a table that was scaled or filled differently."""
+    """The file of spec.initialModel was trained on a table that was scaled, filled or derived differently."""
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """No learner or evaluator reports the metric that a criterion of spec.termination depends on."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"

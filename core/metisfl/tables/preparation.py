@@ -77,12 +77,19 @@ class Preparation(BaseModel):
         expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, own))
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
-        # A file may have the column itself. Two formulas, however, would give one name two meanings.
-        ours, theirs = recipe_of(table), recipe_of(trained.table)
-        for name in sorted(ours.behind(each.name for each in table.inputs) & ours.formulas.keys()):
-            if name in theirs.formulas and not ours.formulas[name].is_like(theirs.formulas[name]):
-                raise ValueError(f"the model derives the input '{name}' as {theirs.formulas[name].text}; do the same")
+        if formula := trained.other_formula(table):
+            raise ValueError(f"the model derives {formula}; do the same, or give an outcome another name")
         return own
+
+    def other_formula(self, table: TableSpec) -> str | None:
+        """In words: how this model derives a column that `table` derives in another way, which gives one name two
+        meanings. It is no difference if the files of one have the column itself."""
+        ours, theirs = recipe_of(self.table).formulas, recipe_of(table)
+        inputs = theirs.behind(each.name for each in table.inputs)
+        for name in sorted((inputs | theirs.behind(table.outcomes)) & ours.keys() & theirs.formulas.keys()):
+            if not ours[name].is_like(theirs.formulas[name]):
+                return f"the {'input' if name in inputs else 'outcome'} '{name}' as {ours[name].text}"
+        return None
 
     def to_json(self) -> str:
         return self.model_dump_json(by_alias=True, exclude_none=True)
@@ -120,6 +127,15 @@ class Preparation(BaseModel):
                 inputs[at + values[known], known] = 1
             at += len(column.values) if column.values else 1
         return inputs
+
+
+def change_of(trained: str, now: str) -> str | None:
+    """What a model must adapt to if it is trained further. Both are preparations in JSON. Raises ValueError."""
+    if formula := Preparation.model_validate_json(trained).other_formula(Preparation.model_validate_json(now).table):
+        return f"was trained with {formula}, and has to adapt to another expression"
+    if not is_similar(trained, now):
+        return "was trained with another scaling of the table, and has to adapt to this one"
+    return None
 
 
 def is_similar(one: str, other: str) -> bool:
