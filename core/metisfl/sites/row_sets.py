@@ -6,7 +6,7 @@ Sums over two sets that differ by a few persons give these persons' values by su
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple, TypeAlias
@@ -49,6 +49,9 @@ class UsedRows:
 
     conditions: Mapping[str, Mapping[str, RowSet]] = field(default_factory=dict)
     """By analysis, and by their words: the sets of rows that its expressions treat differently from the others."""
+
+    criteria: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """By analysis: the words of those `conditions` that are part of a `where`. The census counts their rows."""
 
 
 @dataclass(frozen=True, eq=False)

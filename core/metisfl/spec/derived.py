@@ -134,6 +134,11 @@ class Recipe(SpecModel):
             found.update(formula.columns if name in found else ())
         return found
 
+    @cached_property
+    def sources(self) -> dict[str, list[str]]:
+        """By derived column: all from which it is computed."""
+        return {name: sorted(self.behind([name]) - {name}) for name in self.formulas}
+
     def stretch(self, name: str) -> float:
         """The most by which a column changes if one column of the file changes by 1, apart from jumps at conditions."""
         known: dict[str, dict[str, float]] = {}

@@ -26,7 +26,7 @@ _LARGEST = 1e24
 
 _FEW = 10
 _NEARLY_ALL = 0.95
-"""A number singles out up to `_FEW` rows, and up to one in `_FEW`, if they have this share of its spread."""
+"""A number singles out up to `_FEW` persons, and up to one in `_FEW`, if they have this share of its spread."""
 
 _EXTREME = "extreme values"
 
@@ -70,8 +70,8 @@ class Trace:
     conditions: dict[Place, Mask] = field(default_factory=dict)
     """Each set of rows that the expression treats differently from the others."""
 
-    finds_extremes: bool = False
-    """Whether `conditions` also gets the sets of `Evaluation.extremes`."""
+    persons: NDArray[np.intp] | None = None
+    """Each row's person as an index, if `conditions` also gets the sets of `Evaluation.extremes`."""
 
     def include(self, other: Trace, rows: Mask) -> None:
         for own, theirs in ((self.faults, other.faults), (self.conditions, other.conditions)):
@@ -117,10 +117,12 @@ class Evaluation:
                 trace.include(self._derived[name][1], rows)
         return trace
 
-    def extremes(self, names: Iterable[str], rows: Mask) -> Trace:
-        """As `trace`, and with the few rows that arithmetic singles out among `rows`, as in exp(age). Each operation is
-        judged, because adding another column would hide them."""
-        trace, needed = Trace(finds_extremes=True), self.recipe.behind(names := list(names))
+    def extremes(self, names: Iterable[str], rows: Mask, persons: NDArray[Any] | None = None) -> Trace:
+        """As `trace`, and with the few persons that arithmetic singles out among `rows`, as in exp(age). Each operation
+        is judged, because adding another column would hide them. Without `persons`, each row is one."""
+        trace, needed = Trace(), self.recipe.behind(names := list(names)) & self.recipe.formulas.keys()
+        if needed:
+            trace.persons = np.arange(self.size) if persons is None else np.unique(persons, return_inverse=True)[1]
         for formula in (each for name, each in self.recipe.formulas.items() if name in needed):
             self._compute(formula, rows, trace)
         found = self.trace(names, rows)
@@ -166,7 +168,7 @@ class Evaluation:
             values = self._operate(node, rows, trace)
         if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
             _divide(trace, node, rows, true=values == 1, false=values == 0)
-        elif trace.finds_extremes and _reshapes(node) and (few := _extreme(values, rows)).any():
+        elif trace.persons is not None and _reshapes(node) and (few := _extreme(values, rows, trace.persons)).any():
             _add(trace.conditions, Place(node, _EXTREME), few)
         return values
 
@@ -237,15 +239,21 @@ def _reshapes(node: Node) -> bool:
     return node.type.kind is Kind.NUMBER and bool(node.arguments[1].columns if node.operation == "/" else varying)
 
 
-def _extreme(values: Floats, rows: Mask) -> Mask:
-    """The few of `rows` that have nearly all of the distances from the median, if there are such."""
-    found, at = np.zeros_like(rows), np.flatnonzero(rows & ~np.isnan(values))
-    if few := min(_FEW, len(at) // _FEW):
-        distances = np.abs(values[at] - np.median(values[at]))
-        largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
-        if largest[0] and (enough := largest.cumsum() >= _NEARLY_ALL * distances.sum()).any():
-            found[at] = distances >= largest[enough.argmax()]
-    return found
+def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp]) -> Mask:
+    """Among `rows`, those of the few persons who have nearly all of the distances from the median, if there are any."""
+    rows = rows & ~np.isnan(values)
+    if not rows.any():
+        return rows
+    values, owners = values[rows], persons[rows]
+    sizes = np.bincount(owners, minlength=len(persons))
+    # Each person counts once, so that one with most of the rows cannot become the median.
+    means = np.bincount(owners, values, len(persons))[sizes > 0] / sizes[sizes > 0]
+    distances = np.bincount(owners, np.abs(values - np.median(means)), len(persons))
+    few = max(1, min(_FEW, len(means) // _FEW))
+    largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
+    if largest[0] and (enough := largest.cumsum() >= _NEARLY_ALL * distances.sum()).any():
+        return np.asarray(rows & (distances >= largest[enough.argmax()])[persons])
+    return np.zeros_like(rows)
 
 
 def _missing(arguments: Iterable[Floats]) -> Mask:

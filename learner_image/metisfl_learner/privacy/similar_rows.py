@@ -144,7 +144,8 @@ class SimilarRows:
         """Before an answer is sent: judge the rows of its analysis, and store them.
 
         For the census, `analysis` is None. All analyses are then judged, so that a refusal comes before any result.
-        None is stored, because rows that are never summed must not stand in the way of a corrected study.
+        Only the rows of criteria are stored, which the census counts. Rows that are never summed must not stand in the
+        way of a corrected study.
         """
         if analysis not in self._judged and (analysis is not None or self._refuses):
             self._with_history(lambda history: self._admit(history, used, analysis))
@@ -175,7 +176,10 @@ class SimilarRows:
             self._tell(history, similar, "refused", f". To allow it, add {study.exception} to rowSetExceptions")
             history.save()
             raise self._refusal(similar[0], study.exception)
-        if analysis is not None and sets:
+        if analysis is None:
+            sets = [each for each in sets if each.condition in used.criteria.get(each.analysis, ())]
+            similar = study.similar(sets, history, self._min_count) if similar else []
+        if sets:
             why = f". The policy's rowSetExceptions allow {study.exception}" if self._refuses else ""
             self._tell(history, similar, "allowed" if self._refuses else "answered", why)
             for each in sets:

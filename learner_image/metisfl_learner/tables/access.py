@@ -162,7 +162,8 @@ class TableAccess:
         if recipe.has_expressions:
             persons = None if spec.person is None else rows.digests
             conditions = {TABLE: whole.conditions(names, kept)}
-            self.used_rows.append(UsedRows(contents, persons, {TABLE: [kept]}, {TABLE: names}, conditions=conditions))
+            sets, columns = {TABLE: [kept]}, {TABLE: names}
+            self.used_rows.append(UsedRows(contents, persons, sets, columns, {}, recipe.sources, conditions))
         for problem in whole.replaced(names) if self.clips else ():
             log.warning("%s: %s; such values are clipped or filled", rows.name, problem)
         if recipe.where:

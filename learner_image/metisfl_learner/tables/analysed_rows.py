@@ -81,8 +81,9 @@ class _Selection:
         )
 
     def conditions(self, analysis: Analysis, used: Sequence[RowSet]) -> dict[str, RowSet]:
-        """`used`: its sets, of which the last is the smallest."""
-        return self._derivation.conditions(analysis.columns, used[-1], self._within[analysis.spec.where].trace)
+        """`used`: its sets, of which the last is the smallest. Without any, only its criteria have conditions."""
+        names, rows = (analysis.columns, used[-1]) if used else ((), self.kept)
+        return self._derivation.conditions(names, rows, self._within[analysis.spec.where].trace)
 
     def used(self, analysis: Analysis) -> list[RowSet]:
         """The sets of the split's rows that the analysis may sum over."""
@@ -135,8 +136,7 @@ class AnalysedRows:
         self._digests = file.contents, None if table.person is None else file.split.rows.digests
         self._columns, self.rows = self._own.columns, len(self._own.held_out)
         self._digest_file = digest_file
-        recipe = recipe_of(table)
-        self._sources = {name: sorted(recipe.behind([name]) - {name}) for name in recipe.formulas}
+        self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
         self._unknown_rows: dict[str, Exception] = {}
         self._current: tuple[str, Rows, Sizes] | None = None
@@ -165,7 +165,8 @@ class AnalysedRows:
                         if name not in self._unknown_rows
                     },
                     self._sources,
-                    {name: self._whole.conditions(self._analyses[name], some) for name, some in sets.items() if some},
+                    {name: self._whole.conditions(self._analyses[name], some) for name, some in sets.items()},
+                    {name: set(self._whole.conditions(each, ())) for name, each in self._analyses.items()},
                 )
             if isinstance(asked, Step) and asked.analysis in self._unknown_rows:
                 raise self._unknown_rows[asked.analysis]

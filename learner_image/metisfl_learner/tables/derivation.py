@@ -73,7 +73,8 @@ class Derivation:
     def conditions(self, names: Iterable[str], rows: Mask, *traces: Trace) -> dict[str, RowSet]:
         """By their words: the sets of rows that `spec.where`, these columns in `rows`, and `traces` tell apart."""
         found: dict[str, RowSet] = {}
-        for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows)):
+        persons = None if self.evaluation.recipe.table.person is None else self._rows.digests
+        for trace in (self.selection.trace, *traces, self.evaluation.extremes(names, rows, persons)):
             for (node, part), each in trace.conditions.items():
                 words = f"'{node.text}' ({part})"
                 while words in found and not np.array_equal(found[words], each):

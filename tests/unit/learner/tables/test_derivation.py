@@ -12,6 +12,7 @@ import yaml
 
 from metisfl.analyses.course import Course
 from metisfl.analyses.sums import Census, CensusOf, Step
+from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
 from metisfl.federation.terms import required_capabilities, table_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
@@ -20,7 +21,7 @@ from metisfl.sites.record import Record
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import analyses_json
-from metisfl.tables.preparation import Preparation
+from metisfl.tables.preparation import Preparation, change_of
 from metisfl.tables.questions import Excluded
 from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
@@ -173,10 +174,27 @@ def test_training_and_prediction_get_the_same_inputs(file, tmp_path):
     np.testing.assert_array_equal(table(spec, file, evaluator=True, preparation=stored).frame, found.frame)
 
 
-def test_validation_refuses_an_input_that_is_derived_in_another_way():
-    one, other = (federation(derived=[{"name": "old", "value": f"age>{age}"}], table=UNSCALED).spec for age in (60, 65))
-    with pytest.raises(ValueError, match="derives the input 'old'"):
-        Preparation.for_model(other.derived_table, Preparation.of(one.derived_table, None).to_json())
+@pytest.mark.parametrize(("role", "target"), [("input", None), ("outcome", "old")])
+def test_another_expression_is_refused_for_validation_and_named_for_further_training(role, target):
+    columns, fields = [{"name": "age", "auxiliary": True}, "weight"], UNSCALED | {"target": target}
+    one, same, other = (
+        federation(columns, fields, derived=[{"name": "old", "value": value}]).spec.derived_table
+        for value in ("age>60", "age > 60.0", "age>65")
+    )
+    stored = Preparation.of(one, None).to_json()
+    with pytest.raises(ValueError, match=f"derives the {role} 'old' as age>60"):
+        Preparation.for_model(other, stored)
+    assert f"the {role} 'old' as age>60" in change_of(stored, Preparation.of(other, None).to_json())
+    assert change_of(stored, Preparation.for_model(same, stored).to_json()) is None
+
+
+@pytest.mark.parametrize("fields", [{"where": "age > 45"}, {"derived": [{"name": "it", "value": "age"}]}])
+def test_a_run_of_an_earlier_release_does_not_gain_expressions_unnoticed(fields):
+    stored = {path: value for path, value in fixed_values(federation()).items() if path not in ("where", "derived")}
+    assert check_resumed(stored, federation(), has_model=True) == []
+    with pytest.raises(FixedFieldsError, match="was not set and is now"):
+        check_resumed(stored, federation(**fields), has_model=True)
+    assert len(check_adopted(stored, federation(**fields))) == 1
 
 
 def test_statistics_count_the_excluded_rows(file):
@@ -208,8 +226,8 @@ def test_a_limit_means_the_same_for_float32():
     assert table(federation(table=UNSCALED, where="age <= 0.1").spec, frame).frame.weight.tolist() == [1]
 
 
-def take_part(file, policy=None, **fields):
-    spec = federation(table=UNSCALED, **fields).spec
+def take_part(file, policy=None, person=None, questions=2, **fields):
+    spec = federation(table=UNSCALED | {"person": person}, **fields).spec
     allowed = PolicySpec.model_validate({"analyses": ["Table"], "expressions": True, **(policy or {})})
     gate = Gate(Rules(allowed), row_record=Record(file.parent / "records", "patients"))
     gate.accept(terms := terms_of(spec), Mock())
@@ -220,7 +238,7 @@ def take_part(file, policy=None, **fields):
         return
     site = site_of(spec, file)
     sums = gate.begin_sums(terms, site.rows, Mock(), Mock(), site.used_rows)
-    for question in (Census(), Course(spec.analyses[0], spec.derived_table, masked=False).first()):
+    for question in (Census(), Course(spec.analyses[0], spec.derived_table, masked=False).first())[:questions]:
         sums.release_answer(question.to_json(), site.answer(question.to_json()))
 
 
@@ -255,6 +273,33 @@ def test_arithmetic_is_judged_in_the_rows_that_are_used(file, kind):
     take_part(file, derived=[{"name": f"it{at}", "value": each} for at, each in enumerate(usual)], **kind)
     with pytest.raises(PolicyError, match=r"spec\.rowSets: the expressions"):
         take_part(file, derived=[{"name": "it", "value": "exp(age - 70)"}], where="age < 70", **kind)
+
+
+@pytest.mark.parametrize("visits", [20, 3000])
+def test_arithmetic_that_singles_out_a_person_with_many_rows_is_refused(file, visits):
+    rows = pd.read_csv(file)
+    rows.assign(id=rows.index).loc[rows.index.repeat([12] * 199 + [visits])].to_csv(file, index=False)
+    take_part(file, person="id", derived=[{"name": "it", "value": "weight * age ** 2"}])
+    for kind in ({}, {"analyses": [{"name": "all", "type": "Table"}], "questions": 1}):
+        with pytest.raises(PolicyError, match=r"spec\.rowSets: the expressions"):
+            take_part(file, person="id", derived=[{"name": "it", "value": "weight * exp(age - 50)"}], **kind)
+
+
+def test_arithmetic_is_judged_in_fewer_than_ten_rows(file):
+    pd.read_csv(file)[-9:].to_csv(file, index=False)
+    with pytest.raises(PolicyError, match=r"spec\.rowSets: the expressions"):
+        take_part(file, derived=[{"name": "it", "value": "weight * exp(age - 50)"}])
+
+
+def test_criteria_are_remembered_once_their_rows_were_counted(file):
+    def count(limit, where=None):
+        analysis = {"name": "all", "type": "Table", "where": where}
+        take_part(file, questions=1, derived=[{"name": "it", "value": f"weight > {limit}"}], analyses=[analysis])
+
+    count(70, "age >= 65")
+    count(70.2)  # No sum has used the first limit.
+    with pytest.raises(PolicyError, match=r"spec\.rowSets"):
+        count(70, "age >= 66")
 
 
 def test_the_rows_of_a_column_are_compared_under_its_new_name(file):
