@@ -90,6 +90,7 @@ RULES: Mapping[str, _IsWeaker] = {
     "policy.differentialPrivacy.delta": _higher,
     "policy.differentialPrivacy.unit": _was("Person"),
     "policy.differentialPrivacy.metrics": _was("Private"),
+    "policy.differentialPrivacy.sharedNoise.minColluders": lambda old, new: bool(new) and (not old or new < old),
 }
 """By the path of a setting of the site or of a data set. For a setting without a rule, every change is reported."""
 

@@ -37,6 +37,10 @@ PAIRS = [
     ({"differentialPrivacy": {"maxEpsilon": "9"}}, {"differentialPrivacy": {"maxEpsilon": "10"}}),
     ({"differentialPrivacy": {"maxEpsilon": "9", "unit": "Person"}}, {"differentialPrivacy": {"maxEpsilon": "9"}}),
     ({"differentialPrivacy": {"maxEpsilon": "9"}}, {}),
+    *(
+        tuple({"differentialPrivacy": {"maxEpsilon": "9", "sharedNoise": each}} for each in (strict, {}))
+        for strict in (None, {"minColluders": 2})
+    ),
 ]
 
 
