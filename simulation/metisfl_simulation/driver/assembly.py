@@ -23,6 +23,7 @@ from metisfl.local.results.outcome import Outcome
 from metisfl.local.run import Failure
 from metisfl.logs import logger
 from metisfl.text import plural
+from metisfl.wire.held import difference_sections
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus
@@ -187,7 +188,9 @@ class Driver:
         """For the real model and codec, also without training."""
         transport, description = transport_of(self._scenario.federation.spec), introduction.description
         layout, _ = description.unsent.agreed(description.layout, without_ties=not self._scenario.rotates)
-        return Traffic(sum(transport.download_sections(layout).sizes), transport.upload_bytes(layout))
+        whole, estimates = transport.download_sections(layout), transport.holds and not self._scenario.training
+        difference = sum(difference_sections(whole).sizes) if estimates else None
+        return Traffic(sum(whole.sizes), transport.upload_bytes(layout), difference)
 
     def _unfinished(self, reason: str, message: str, *, interrupted: bool = False) -> Ended:
         committed = self._conductor.committed if self._conductor else None

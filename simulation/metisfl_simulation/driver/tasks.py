@@ -7,6 +7,7 @@ only a few ahead. Memory does not grow with the number of participants, and the 
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -16,6 +17,7 @@ import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.protocol import AsynchronousSpec
+from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl_controller.conductor.learner_calls import Learner, TaskId
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.settings import TICK_SECONDS
@@ -58,6 +60,9 @@ class Session:
     held: bytes = b""
     """With codec Int4: the checksum of the model that it holds."""
 
+    held_version: float = -math.inf
+    """Without training, this takes the place of the checksum."""
+
 
 @dataclass(eq=False, slots=True)
 class Work:
@@ -95,6 +100,14 @@ class Traffic:
 
     down: int
     up: int
+    difference: int | None = None
+    """With codec Int4 and without training, where the controller has no held models: the bytes of one difference."""
+
+    def to_catch_up(self, versions: float) -> int:
+        """What a client downloads whose held model is so many versions old, as `HeldModels` would decide."""
+        assert self.difference is not None
+        is_kept = versions <= max(1, self.down // (self.difference + ATTACHED_BYTES))
+        return int(versions * self.difference) if is_kept else self.down
 
 
 class Tasks:
@@ -140,6 +153,9 @@ class Tasks:
         version, trains, down = None, task.kind == pb.TASK_KIND_TRAIN, self._traffic.down
         if trains and (held := self._link.held_bytes(task.model_version, session.held)) is not None:
             down, session.held = held
+        elif trains and self._traffic.difference is not None:
+            down = self._traffic.to_catch_up(task.model_version - session.held_version)
+            session.held_version = task.model_version
         if task.kind != pb.TASK_KIND_INITIALISE:
             version = await self._link.download(task.model_version, trains=trains)
         work = session.work = self._timed(session, task, version, down)

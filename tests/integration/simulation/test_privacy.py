@@ -139,3 +139,9 @@ def test_masks_keep_their_fewest_contributors_and_upload_sixteen_bits(tmp_path: 
     assert (len(counts), min(counts)) == (4, (5,))
     summary = json.loads((tmp_path / "out" / "simulation.json").read_text())
     assert summary["usedTasks"] <= summary["bytesReceived"] / (2 * 100_000) <= summary["tasks"]
+
+
+def test_int4_downloads_count_the_same_without_training(tmp_path: Path) -> None:
+    project = Project.create(tmp_path, learner=STILL, transport={"codec": "Int4"}, termination={"maxRounds": 4})
+    real, estimated = project.simulate("real"), project.simulate("estimated", "--no-training")
+    assert estimated["simulation"]["bytesSent"] == pytest.approx(real["simulation"]["bytesSent"], rel=0.01)
