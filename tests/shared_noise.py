@@ -21,11 +21,11 @@ def shared_terms(min_contributors=3, **noise):
     )
 
 
-def trained(create, folder, step, weights=None, **noise):
+def trained(create, folder, step, weights=None, batch_size=8, **noise):
     """The prepared learner and its result. `create`: makes the learner from its context."""
     terms = shared_terms(**{"noise_multiplier": step.noise_multiplier} | noise)
     prepared = prepare("test:Class", create, local_context(terms, {}), terms.transport)
-    training = {"steps": 1, "batch_size": 8, "learning_rate": step.learning_rate}
+    training = {"steps": 1, "batch_size": batch_size, "learning_rate": step.learning_rate}
     task = pb.Task(task_id="t", round=1, training=training, privacy={"rounds": 1, "shared": step.message()})
     steps, model = local_steps(task, prepared, (terms, folder)), prepared.pack("test", weights or prepared.untrained)
     return prepared, steps.train(ReceivedModel(model), steps.charge())

@@ -55,6 +55,8 @@ class PrivateTraining:
     _batches_drawn: int = field(default=0, init=False)
     _batches_divided: set[int] = field(default_factory=set, init=False, repr=False)
     _noise_drawn: int = field(default=0, init=False)
+    _unclipped_units: int = field(default=0, init=False, repr=False)
+    """The units that were drawn, minus the gradients that were clipped. Zeros, such as padding, do not count."""
 
     @property
     def expected_batch_size(self) -> float:
@@ -84,6 +86,7 @@ class PrivateTraining:
                 raise ValueError("with differential privacy, the batches of a task can only be drawn once")
             self._batches_drawn += 1
             units = np.flatnonzero(PrivateRng().random(self.examples) < self.sampling_rate)
+            self._unclipped_units += len(units)
             rows, self._sizes = (units, np.ones_like(units)) if self.persons is None else self.persons.sample(units)
             yield rows
 
@@ -157,6 +160,7 @@ class PrivateTraining:
 
     def _clipped_sum(self, rows: NDArray[np.float64]) -> NDArray[np.float64]:
         rows = rows[np.isfinite(rows).all(axis=1)]
+        self._unclipped_units -= int(rows.any(axis=1).sum())
         # Squares of very small or large values would underflow or overflow.
         scales = np.abs(rows).max(axis=1, initial=self.clip_norm, keepdims=True)
         rows = rows / scales
@@ -169,6 +173,11 @@ class PrivateTraining:
         nothing of differential privacy. It cannot show that a loop is right."""
         has_noise = self.submitted is not None if self.is_shared else self._noise_drawn >= self.steps * parameters
         return self._batches_drawn == self.steps and has_noise
+
+    @property
+    def clipped_once(self) -> bool:
+        """False if more gradients were clipped than units were drawn. This finds loops that clip each tensor alone."""
+        return self._unclipped_units >= 0
 
     @property
     def knew_persons(self) -> bool:

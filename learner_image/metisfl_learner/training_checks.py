@@ -50,8 +50,9 @@ def warn_of_unused_optimizer(context: LearnerContext) -> None:
     """For a learner with shared noise whose own steps would differ from those of plain SGD."""
     context.warn(
         "OptimizerNotUsed",
-        "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate, without "
-        "the learner's optimizer, schedule and gradient limit; for momentum or Adam, set aggregation.serverOptimizer",
+        "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate on all "
+        "trainable tensors, without the learner's optimizer, schedule and gradient limit; for momentum or Adam, set "
+        "aggregation.serverOptimizer",
     )
 
 

@@ -233,7 +233,7 @@ class PrivacyDocument(_Document):
         """Empty from the controllers of earlier releases."""
         scope = f"covers {', '.join(self.covers)}; not {', '.join(self.not_covered)}" if self.covers else ""
         if self.colluders:
-            scope += f"; ε rests on the masks, with at most {plural(self.colluders, 'colluding site')}"
+            scope += f"; ε rests on the masks, with at most {plural(self.colluders, 'colluding learner')}"
         if self.epsilon_without_masks is not None:
             scope += f", and is {self.epsilon_without_masks:.3g} without them"
         return scope

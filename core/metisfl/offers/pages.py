@@ -228,6 +228,11 @@ def _contribution(terms: StudyTerms) -> Iterator[str]:
             yield "The coordinator is trusted to add noise afterwards. It receives the updates without."
         else:
             yield f"Noise limits what they reveal (differential privacy, ε {terms.differential_privacy.epsilon})."
+            if colluders := terms.differential_privacy.colluders:
+                yield (
+                    "This site adds only a share of that noise. So ε holds only as long as the masks hide its updates, "
+                    f"with at most {plural(colluders, 'participant')} colluding with the coordinator."
+                )
     if terms.has_statistics and terms.table is not None:
         how = "with random noise" if terms.table.is_private else "exact"
         yield f"Summaries of the columns, such as counts and averages ({how})."

@@ -49,6 +49,7 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
                 *_fields(entry, "purpose", "steps"),
                 *noise,
                 f"ε {number(entry['epsilon'])} so far",
+                f"if the masks hold: the noise is divided into {entry['shares']} shares" if "shares" in entry else "",
             ]
         case "usage" if entry["observed"]:
             return "trained", [plural(entry["examples"], "different example"), *_fields(entry, "smallestStep")]

@@ -25,7 +25,7 @@ class Noise(Enum):
     LEARNERS = Facts("differential privacy for each {unit}, with noise from this site: {budget}", at_learners=True)
     SHARED = Facts(
         "differential privacy for each {unit}: {budget}. This site adds only a share of the noise, so ε rests on the "
-        "masks, and on at most {colluders} of the sites colluding with the coordinator",
+        "masks, and on at most {colluders} of the learners colluding with the coordinator",
         at_learners=True,
         shared=True,
     )

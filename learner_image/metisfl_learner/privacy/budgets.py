@@ -3,6 +3,7 @@ Nothing is refunded."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -152,6 +153,11 @@ class SiteBudget:
             record.budget.save(Account(name, member, after.order, spent, person))
             if record.dataset is None:
                 BudgetFile(state_dir / OWN_BUDGET).save(Account(uid, member, after.order, spent, person))
+            has_sibling = any(each.federation.rpartition("/")[0] == uid for each in accounts if each.federation != name)
+        if steps.shared is not None and has_sibling:
+            # A row of two learners counts twice in one sum, which would cost four times as much. The accounts only add
+            # up if this learner adds the whole noise, and its share of the others' noise as well.
+            return math.hypot(noise, steps.shared.noise_multiplier)
         return noise
 
     def _reserved(self, terms: Terms, accounts: Sequence[Account], member: str) -> Divergences:

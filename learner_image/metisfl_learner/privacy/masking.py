@@ -67,7 +67,8 @@ class Comparison:
         # Not `stable_split`: a site that began with release 0.2 keeps its own.
         common = [terms.table, terms.analyses, noise.epsilon, noise.delta, noise.clip_norm]
         common += [noise.noise_multiplier, noise.persons]
-        common += [noise.colluders] if noise.colluders else []
+        # By the UID, a site's budget recognises two of its learners in one sum.
+        common += [noise.colluders, terms.federation_uid] if noise.colluders else []
         # A learner that joins during the sums may know statistics that the others do not have yet.
         scaled = [*common, terms.statistics, terms.preparation]
         return cls(json.dumps(common), json.dumps(scaled), not terms.passes_attestations, is_required)
@@ -266,7 +267,8 @@ class Masks(Protection):
                 private=f"{clipped} of {len(vector)} values",
             )
         step = () if result.share is None else astuple(result.share.step)
-        told = Told(self._statement(session, (*result.trained_from, *step)), self._comparison.for_training)
+        terms = json.dumps([self._comparison.for_training, _structure(layout, result)])
+        told = Told(self._statement(session, (*result.trained_from, *step)), terms)
         if (packing := _packing(session.roster, encoder)) is not None:
             vector = packing.pack(masked_values(section))
         session.secrets.mask(vector, self._threads, told, packing is not None)
@@ -279,6 +281,13 @@ class Masks(Protection):
         if self._terms.HasField("local_momentum"):
             weight /= accumulated_steps(report.batches, self._terms.local_momentum)
         return weight
+
+
+def _structure(layout: Layout, result: Result) -> list[object]:
+    """Which values are trained, and which have the same noise. If only one learner trained a tensor, a sum would show
+    its update. Names are left out, because learners may have their own."""
+    segments = [(str(each.dtype), each.elements, is_quantised(each)) for each in layout.segments]
+    return [segments, [] if result.share is None else result.share.copies(layout)]
 
 
 def _packing(roster: pb.Roster, encoder: UpdateEncoder) -> Packing | None:

@@ -37,6 +37,12 @@ def check(
             "train() did not add task.privacy.noise() in each of task.batches(), so its result has no differential "
             "privacy and is not sent; if the class overrides train(), it must call the adapter's"
         )
+    if not privacy.clipped_once:
+        raise LearnerError(
+            "train() clipped more gradients than its batches have examples or persons, so ε would be too low and its "
+            "result is not sent; call task.privacy.noisy_mean() or clipped_sum() once for a batch, with the gradients "
+            "of all tensors in one row"
+        )
     if not privacy.knew_persons:
         raise LearnerError(
             "the unit is Person, and train() called neither task.privacy.noisy_mean() nor task.privacy.sizes() for "

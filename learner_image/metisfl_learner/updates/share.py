@@ -71,6 +71,12 @@ class Share:
             )
         self.is_masked = True
 
+    def copies(self, layout: Layout) -> list[tuple[int, int]]:
+        """For each tied tensor of the layout: its position, and that of the first one with the same integers."""
+        own = {at: id(self.integers[each.name]) for at, each in enumerate(layout.tensors) if each.name in self.integers}
+        first = {key: at for at, key in reversed(own.items())}
+        return [(at, first[key]) for at, key in own.items() if first[key] != at]
+
     def write(self, layout: Layout, segment: Segment, into: NDArray[np.uint32]) -> None:
         """The integers of a segment of trained tensors."""
         names = (each.name for each in layout.tensors if each.trainable and numpy_dtype(each.dtype) == segment.dtype)

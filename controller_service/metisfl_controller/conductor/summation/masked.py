@@ -144,7 +144,8 @@ class MaskedSummation(ClearSummation):
         ]
         shared = shared_sum(masked.reports.values()) if self._shares_noise else None
         await self._engine.run(lambda: self._rule.open(remaining, len(masked.roster.members), contributions, shared))
-        self._warn_of_dominant_weight(masked, contributions)
+        if shared is None:  # Otherwise, the noise of the sum suffices for each update, whatever its weight.
+            self._warn_of_dominant_weight(masked, contributions)
         if self._packs:
             magnitudes = await self._engine.run(self._rule.magnitudes)
             shifts = shifts_after(magnitudes, len(contributions), self._room, exact=self._shares_noise)

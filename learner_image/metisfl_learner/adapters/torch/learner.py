@@ -377,7 +377,7 @@ class TorchLearner(ModuleLearner):
             self._set_mode(training=True)
             parameters = self._shared_parameters()
             optimizer = self._optimizer(list(parameters.values()), _TRIAL_RATE)
-            if not _is_plain_sgd(optimizer) or self._lr_schedule or self._max_grad_norm:
+            if not _is_plain_sgd(optimizer, parameters.values()) or self._lr_schedule or self._max_grad_norm:
                 warn_of_unused_optimizer(self.context)
             (indices,) = task.batches(self.train_examples)
             with self._private_gradients.training():
@@ -477,9 +477,11 @@ def _sgd(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
     return torch.optim.SGD(parameters, lr=learning_rate)
 
 
-def _is_plain_sgd(optimizer: Any) -> bool:
+def _is_plain_sgd(optimizer: Any, parameters: Iterable[nn.Parameter]) -> bool:
     if type(optimizer) is not torch.optim.SGD:
         return isinstance(optimizer, GradientDescent)
+    if {id(each) for group in optimizer.param_groups for each in group["params"]} != set(map(id, parameters)):
+        return False
     options = ("lr", "momentum", "weight_decay", "maximize")
     return all([group[name] for name in options] == [_TRIAL_RATE, 0, 0, False] for group in optimizer.param_groups)
 

@@ -22,11 +22,13 @@ from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.sites.policy import MaskingPolicy, PolicySpec
 from metisfl.wire.announcements import from_message
 from metisfl.wire.capabilities import announced
+from metisfl.wire.layout import Layout
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms
-from tests.unit.learner.privacy.test_masking import BASE, LAYOUT, Site
+from metisfl_learner.updates.encoder import Stores, UpdateEncoder
+from tests.unit.learner.privacy.test_masking import BASE, LAYOUT, TRANSPORT, Site
 from tests.unit.secure_aggregation.sessions import identities
 
 LOG = logger("test")
@@ -159,6 +161,11 @@ def with_earlier(count, *positions):
     return [Earlier(each.own, each.known) if at in positions else each for at, each in enumerate(identities(count))]
 
 
+def with_layout(site, layout):
+    site.encoder = UpdateEncoder(TRANSPORT, layout, Stores())
+    site.result = replace(site.result, content=site.encoder.trained("t", layout.allocate(), layout.allocate()))
+
+
 SUM = Story(question="q")
 OTHER_TRAININGS = {
     "model": Story(model=LAYOUT.pack({name: each + 1 for name, each in LAYOUT.views(BASE).items()})),
@@ -203,6 +210,16 @@ async def test_nobody_answers_if_one_contributor_was_told_something_else(name):
     controller = await Controller([usual, usual, other, usual]).collect()
     assert len(controller.attestations) == 4
     assert controller.answering(range(4)) == set()
+
+
+@pytest.mark.parametrize(("name", "trainable", "opens"), [("own", True, True), ("b", False, False)])
+async def test_sites_may_have_their_own_names_but_must_train_the_same_tensors(name, trainable, opens):
+    """A parameter from the controller can decide what a learner trains, and its model has the same bytes."""
+    controller, usual = Controller([Story()] * 4), Layout.of(dict.fromkeys("ab", np.zeros(16, np.float32)))
+    other = Layout((usual.tensors[0], replace(usual.tensors[1], name=name, trainable=trainable)))
+    for site, layout in zip(controller.sites, [usual, other, other, other], strict=True):
+        with_layout(site, layout)
+    assert bool((await controller.collect()).answering(range(4))) == opens
 
 
 async def test_a_controller_cannot_turn_the_check_off_by_posing_as_an_earlier_one():

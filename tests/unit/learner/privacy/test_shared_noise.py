@@ -1,6 +1,7 @@
 """With shared noise, a learner sends its share once, and only on terms with which a sum has the whole noise."""
 
 from dataclasses import replace
+from functools import partial
 from unittest.mock import Mock
 
 import numpy as np
@@ -8,16 +9,26 @@ import pytest
 import torch
 from sklearn.linear_model import SGDRegressor
 
+from metisfl.differential_privacy.accountant import ORDERS
+from metisfl.offers.pages import _contribution
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.schemes import Scheme
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.shared_noise import SharedStep
+from metisfl.sites.budget_file import total
+from metisfl.sites.ledger_text import ledger_lines
 from metisfl.sites.policy import PolicySpec
+from metisfl.sites.record import Record
+from metisfl.spec.privacy import DifferentialPrivacySpec
+from metisfl.wire.layout import Layout
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.exits import FatalError
-from metisfl_learner.privacy.budgets import Budgets
+from metisfl_learner.learner import TrainingResult
+from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
@@ -25,7 +36,7 @@ from metisfl_learner.updates.share import Share
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
 from tests.shared_noise import PERSONS, ROWS, check_share, shared_terms, trained
-from tests.unit.learner.privacy.test_identity_promises import LOG, NOISE, Controller, Story, with_earlier
+from tests.unit.learner.privacy.test_identity_promises import LOG, NOISE, Controller, Story, with_earlier, with_layout
 from tests.unit.learner.privacy.test_masking import ARRAYS, Site
 from tests.unit.secure_aggregation.sessions import identities
 
@@ -76,6 +87,42 @@ def test_a_tied_tensor_has_one_noise_and_an_unused_optimizer_is_reported(tmp_pat
     _, result = trained(create, tmp_path, STEP)
     assert np.array_equal(result.share.integers["1.weight"], result.share.integers["2.weight"])
     assert "without the learner's optimizer" in caplog.text
+
+
+def test_an_optimizer_that_leaves_out_parameters_is_reported(tmp_path, caplog):
+    model = torch.nn.Linear(SIZE, 1)
+    for number, chosen in enumerate([[model.weight, model.bias], [model.bias]]):
+        sgd = lambda _, rate, chosen=chosen: torch.optim.SGD(chosen, rate)  # noqa: E731
+        trained(partial(in_torch, model=model, optimizer=sgd), tmp_path / str(number), STEP)
+        assert ("on all trainable tensors" in caplog.text) == bool(number)
+
+
+class InParts(Linear):
+    """Clips some rows and columns of the gradients at a time."""
+
+    def __init__(self, context, parts):
+        super().__init__(context)
+        self.parts = parts
+
+    def train(self, weights, task):
+        (batch,) = task.batches(len(ROWS))
+        sums, padded = np.zeros(SIZE), np.vstack([ROWS[batch], np.zeros((3, SIZE))])
+        for rows, columns in self.parts:
+            sums[columns] += task.privacy.clipped_sum(padded[rows, columns])
+        if task.privacy.is_shared:
+            task.privacy.submit({"w": sums})
+        else:
+            task.privacy.noise(SIZE)
+        return TrainingResult(weights, len(ROWS))
+
+
+@pytest.mark.parametrize("colluders", [0, 1])
+def test_a_loop_may_clip_a_batch_in_parts_but_not_each_tensor_alone(colluders, tmp_path):
+    halves = [np.s_[:5], np.s_[5:]]
+    whole = {"colluders": colluders, "batch_size": len(ROWS)}
+    trained(partial(InParts, parts=[(each, np.s_[:]) for each in halves]), tmp_path / "rows", STEP, **whole)
+    with pytest.raises(LearnerError, match="all tensors in one row"):
+        trained(partial(InParts, parts=[(np.s_[:], each) for each in halves]), tmp_path, STEP, **whole)
 
 
 class OwnStep(Linear):
@@ -145,6 +192,27 @@ def test_a_site_with_a_budget_decides_whether_it_shares(allowed, colluders, keys
             gate.accept(terms, LOG)
 
 
+def test_a_sites_record_covers_a_row_that_two_of_its_learners_have_in_one_sum(tmp_path):
+    record, step = Record(tmp_path, "tumours"), SharedStep(1, 20, 6, 0.1)
+    terms, steps = shared_terms(7, epsilon=3, noise_multiplier=20), Steps(1, 1, 1, 1, shared=step)
+    variance = 4**2 * (step.shares - 2)
+    for name in "ab":
+        budgets = Budgets(tmp_path / name, SiteBudget(SiteRecord(record, name), 100, 1e-5))
+        variance += step.deviation(budgets.charge(terms, steps, (), Mock()).noise_multiplier) ** 2
+    gaussian = ORDERS * (2 * step.levels) ** 2 / (2 * variance)
+    assert total(record.budget.read()) == pytest.approx(gaussian)
+
+
+def test_the_ledger_and_the_stewards_page_say_that_epsilon_rests_on_the_masks():
+    charge = {"time": "", "kind": "charge", "steps": 1, "noiseMultiplier": 2, "samplingRate": 1, "epsilon": 1}
+    for shared in (None, {}):
+        entry = charge if shared is None else charge | {"shares": 6}
+        noise = DifferentialPrivacySpec.model_validate({"epsilon": "1", "sharedNoise": shared})
+        terms = Mock(scheme=Scheme.MASKS, min_contributors=7, analyses=None, differential_privacy=noise)
+        assert ("if the masks hold" in " ".join(ledger_lines([entry]))) == (shared is not None)
+        assert ("only a share" in " ".join(_contribution(terms))) == (shared is not None)
+
+
 def share(step=STEP):
     return Share(step, {name: np.zeros(each.shape, np.int32) for name, each in ARRAYS.items()})
 
@@ -169,6 +237,16 @@ def controller(shares, stories=(SHARING,) * 4, keys=None):
 async def test_a_sum_opens_only_if_all_have_taken_the_same_step(change):
     found = await controller([share(replace(STEP, **change)), share(), share(), share()]).collect()
     assert found.answering(range(4)) == (set() if change else {0, 1, 2, 3})
+
+
+async def test_a_sum_stays_closed_if_the_others_have_used_one_noise_for_two_tensors():
+    layout = Layout.of({"a": np.zeros(170, np.float32), "b": np.zeros(170, np.float32)})
+    own, other = np.zeros(170, np.int32), np.zeros(170, np.int32)
+    for seconds, expected in [([own] * 4, {0, 1, 2, 3}), ([other, own, own, own], set())]:
+        found = controller([Share(STEP, {"a": own, "b": each}) for each in seconds])
+        for site in found.sites:
+            with_layout(site, layout)
+        assert (await found.collect()).answering(range(4)) == expected
 
 
 async def test_a_site_that_was_told_other_terms_or_has_an_earlier_release_is_in_no_sum():
