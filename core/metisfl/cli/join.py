@@ -250,7 +250,10 @@ def join(
     of_record = {} if rules is None else _prepare_record(rules, state_dir)
     inside = None
     if confine or confinement:
-        given = _confinement(confinement, parameters, readable, accepted_gaps, [policy, identity, peers, key_file])
+        if confinement is None:
+            _check_current_folder(readable)
+        keys = [policy, identity, peers, key_file]
+        given = _confinement(confinement, file, parameters, readable, accepted_gaps, keys)
         parameters = {**given.parameters, **parameters}
         inside = _confine(given, bundle, state_dir, rules, output, is_script=bool(command))
     site = Site(
@@ -297,8 +300,21 @@ def join(
     os.execve(sys.executable, [sys.executable, "-P", "-m", "metisfl_learner"], variables)
 
 
+def _check_current_folder(readable: tuple[Path, ...]) -> None:
+    """Services start in the root folder, and logins in the home folder. Neither holds only code."""
+    from metisfl.sites import SITE_KEY
+
+    here, home = Path.cwd(), Path(os.environ.get("HOME") or os.sep).resolve()
+    if (home.is_relative_to(here) or (here / SITE_KEY).exists()) and here not in map(Path.resolve, readable):
+        raise click.UsageError(
+            f"a confined learner reads the whole current folder, and {here} holds your home folder or a site's key; "
+            "start in a folder that holds only the code, or add --readable ."
+        )
+
+
 def _confinement(
     file: Path | None,
+    bundle: Path,
     parameters: Mapping[str, str],
     readable: tuple[Path, ...],
     accepted_gaps: tuple[str, ...],
@@ -313,9 +329,10 @@ def _confinement(
     files = [*keys, parameters.get("data"), *map(os.environ.get, inherited)]
     log = os.environ.get(LearnerVariable.TERMINATION_LOG)
     return Confinement(
+        code=given.code,
         readable=[*given.readable, Path.cwd(), *(Path(each).absolute() for each in (*readable, *files) if each)],
         writable=[*given.writable, *([Path(log)] if log and Path(log).is_file() else [])],
-        hidden=[*given.hidden, *([SITES.absolute()] if file is None else [])],
+        hidden=[*given.hidden, bundle.absolute(), *([SITES.absolute()] if file is None else [])],
         accepted_gaps=[*given.accepted_gaps, *map(Gap, accepted_gaps)],
         parameters=given.parameters,
     )

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import socket
+import struct
+import sys
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+
+from metisfl.confinement.kernel import parent_of
 
 _MAX_CONNECTIONS = 32
 
@@ -18,7 +23,8 @@ def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> N
     def run(connection: socket.socket) -> None:
         try:
             with connection, suppress(OSError):
-                handle(connection)
+                if _is_from_own_process(connection):
+                    handle(connection)
         finally:
             free.release()
 
@@ -31,3 +37,13 @@ def serve(listener: socket.socket, handle: Callable[[socket.socket], None]) -> N
                 time.sleep(0.1)
 
     threading.Thread(target=accept, daemon=True).start()
+
+
+def _is_from_own_process(connection: socket.socket) -> bool:
+    """Whether this process or a descendant has connected. With the gap UnixSockets, other studies can connect, too."""
+    process = os.getpid()
+    if sys.platform == "linux":
+        process, _, _ = struct.unpack("iII", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    while process not in (0, os.getpid()):
+        process = parent_of(process)
+    return process != 0

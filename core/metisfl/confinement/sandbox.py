@@ -40,12 +40,13 @@ class Sandbox:
     """Without namespaces: it may use the machine's network."""
 
     def check(self) -> None:
-        """Raises ConfinementError if a hidden path could be written, or a named one would be out of reach."""
+        """Raises ConfinementError if a hidden or readable path could be written, or would be out of reach."""
         for path in (*self.readable, *self.writable):
             if Path(os.path.realpath(path)).is_relative_to(SHARED_MEMORY):
                 raise ConfinementError(f"a confined study cannot use {path}; move it out of {SHARED_MEMORY}")
-        for folder in self.writable:
-            for path in (each for each in self.hidden if each.resolve().is_relative_to(folder.resolve())):
+        protected = {Path(os.path.realpath(path)): path for path in (*self.hidden, *self.readable)}
+        for folder in (each.resolve() for each in self.writable):
+            for path in (path for real, path in protected.items() if real.is_relative_to(folder)):
                 raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
 
     def enter(self) -> None:

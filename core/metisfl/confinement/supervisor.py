@@ -5,19 +5,17 @@ The learner can put links and pipes into its state directory. The outer process 
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import signal
+import site
 import socket
-import stat
 import sys
 import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
 
 from metisfl.confinement import kernel, system
 from metisfl.confinement.gaps import ConfinementError, Gap, check_accepted, described
@@ -27,9 +25,9 @@ from metisfl.confinement.probe import probe
 from metisfl.confinement.relay import Relay
 from metisfl.confinement.sandbox import Sandbox
 from metisfl.exits import LearnerExit
-from metisfl.host.files import remove_left_overs, replacing
+from metisfl.host.files import regular_file, remove_left_overs, replacing
 from metisfl.local.processes import watchdog
-from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, write_outcome
+from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
 from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
@@ -41,11 +39,13 @@ NO_RANKS = (
 
 _PUBLISHED, _MODEL = "published", "model.safetensors"
 _FORWARDED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-_MAX_OUTCOME = 1 << 16
 
 
 class Confinement(SpecModel):
     """What a site decides; see `Sandbox`. A site's service writes it to a file for `metisfl join`."""
+
+    code: Path | None = None
+    """The learner's current folder, which it can write. The outer process stays where it was started."""
 
     readable: list[Path] = []
     writable: list[Path] = []
@@ -72,6 +72,8 @@ class Inside:
         variables.pop(LearnerVariable.PARK_AFTER_STOP, None)
         if LearnerVariable.OUTPUT_DIR in variables:
             variables[LearnerVariable.OUTPUT_DIR] = str(self.state_dir / _PUBLISHED)
+        # Python would look for the packages of `pip install --user` in the new home, which the study writes.
+        variables["PYTHONUSERBASE"] = site.getuserbase()
         # The link has a short path, which the sockets of `multiprocessing` need.
         return variables | {"HOME": str(self.state_dir / "home"), "TMPDIR": str(self.sockets / "tmp")}
 
@@ -110,6 +112,7 @@ def confine(
         listeners = {name: stack.enter_context(_listener(path)) for name, path in paths.items()}
         readable = [*system.readable(os.environ), *confinement.readable]
         writable = [*system.devices(), *confinement.writable, *paths.values(), state_dir]
+        writable += filter(None, [confinement.code])
         sandbox = Sandbox(readable, writable, confinement.hidden, found.namespaces, network)
         sandbox.check()
         _say(f"the learner is {applied}")
@@ -128,6 +131,7 @@ def confine(
                 listener.close()
             os.setpgid(0, group)
             _enter(sandbox)
+            os.chdir(confinement.code or os.curdir)
             variables = {str(name): str(path) for name, path in paths.items()}
             return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: applied})
     sys.exit(_finish(status, state_dir, output))
@@ -193,12 +197,8 @@ def _signal(process: int, number: int) -> None:
 
 
 def _children() -> list[int]:
-    found = []
-    for entry in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError, IndexError):
-            if int((entry / "stat").read_bytes().rpartition(b")")[2].split()[1]) == os.getpid():
-                found.append(int(entry.name))
-    return found
+    processes = (int(entry.name) for entry in Path("/proc").glob("[0-9]*"))
+    return [process for process in processes if kernel.parent_of(process) == os.getpid()]
 
 
 def _finish(status: int, state_dir: Path, output: Path | None) -> int:
@@ -222,9 +222,7 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
 
 
 def _has_ended(state_dir: Path) -> bool:
-    with suppress(OSError), _regular_file(state_dir / OUTCOME_FILE) as file:
-        return f'"{JoinOutcome.STOPPED}"'.encode() not in file.read(_MAX_OUTCOME)
-    return False
+    return (outcome := read_outcome(state_dir / OUTCOME_FILE)) is not None and outcome[0] is not JoinOutcome.STOPPED
 
 
 def _deliver(state_dir: Path, target: Path) -> None:
@@ -235,28 +233,15 @@ def _deliver(state_dir: Path, target: Path) -> None:
     folder = os.open(source.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         remove_left_overs(target)
-        with _regular_file(Path(_MODEL), folder) as model, replacing(target) as copy:
+        with regular_file(Path(_MODEL), folder) as model, replacing(target) as copy:
             shutil.copyfileobj(model, copy)
         os.unlink(_MODEL, dir_fd=folder)
     finally:
         os.close(folder)
     _say(f"the model has been moved to {target}")
-    with suppress(OSError), _regular_file(state_dir / OUTCOME_FILE) as file:
-        outcome = file.read(_MAX_OUTCOME).replace(_in_json(source), _in_json(target))
-        with replacing(state_dir / OUTCOME_FILE) as changed:
-            changed.write(outcome)
-
-
-def _in_json(path: Path) -> bytes:
-    return json.dumps(str(path))[1:-1].encode()
-
-
-def _regular_file(path: Path, folder: int | None = None) -> BinaryIO:
-    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
-        raise OSError(f"{path} is not a regular file")
-    return os.fdopen(descriptor, "rb")
+    if (outcome := read_outcome(state_dir / OUTCOME_FILE)) is not None:
+        with suppress(OSError):
+            write_outcome(state_dir / OUTCOME_FILE, outcome[0], outcome[1].replace(str(source), str(target)))
 
 
 def _say(line: str) -> None:

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import secrets
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -32,6 +33,16 @@ def read_text(path: Path, max_bytes: int = 1 << 20) -> str:
     if len(content) > max_bytes:
         raise TextError(f"the file is larger than {max_bytes >> 20} MiB")
     return decoded(content)
+
+
+def regular_file(path: Path, folder: int | None = None) -> BinaryIO:
+    """Open a file that untrusted code may have replaced by a link or a pipe. `folder`: a descriptor to which `path` is
+    relative. Raises OSError."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=folder)
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
+        raise OSError(f"{path} is not a regular file")
+    return os.fdopen(descriptor, "rb")
 
 
 def decoded(content: bytes) -> str:

@@ -38,7 +38,10 @@ def files_of(archive: bytes) -> dict[str, bytes]:
 def unpack(files: Mapping[str, bytes], folder: Path) -> None:
     """Replace `folder` by one with only these files, which `files_of` has returned. Raises OSError."""
     if folder.is_dir() and not folder.is_symlink():
-        shutil.rmtree(folder)
+        try:
+            shutil.rmtree(folder)
+        except RecursionError:
+            raise OSError(f"the study has nested folders too deeply in {folder}; remove that folder") from None
     folder.unlink(missing_ok=True)
     folder.mkdir()
     for name, content in files.items():

@@ -12,6 +12,7 @@ from metisfl.confinement.supervisor import Confinement
 from metisfl.offers import OfferError
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.settings import Dataset, Site
+from metisfl.sites import SITE_KEY
 from metisfl.sites.study_terms import StudyTerms
 
 ADVICE = (
@@ -74,13 +75,15 @@ def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path) -> C
     # Data sets and keys can be in a folder that all studies read, such as /usr/local/share.
     keys = (folder.root / name for each in site.spec.datasets.values() for name in _keys(each))
     own_keys = {(folder.root / name).resolve() for name in _keys(dataset)}
-    hidden = [path for path in others if not any(map(path.is_relative_to, own))]
+    # Another data set can be a part of this one. It is not a part of a folder of models.
+    data = [(folder.root / name).resolve() for name in [dataset.parameters.get("data")] if name]
+    hidden = [path for path in others if path not in own and not any(map(path.is_relative_to, data))]
     hidden += [path for path in keys if path.resolve() not in own_keys]
     return Confinement(
         readable=own,
         # Scripts and frameworks write into the current folder. The code is unpacked again at each start.
-        writable=[place / "code"],
-        hidden=[folder.root, *hidden],
+        code=place / "code",
+        hidden=[*_of_site(folder), *hidden],
         accepted_gaps=site.spec.accepted_gaps,
         parameters=folder.parameters(dataset),
     )
@@ -88,7 +91,13 @@ def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path) -> C
 
 def without_data(folder: SiteFolder, site: Site) -> Confinement:
     """For a learner that only tells its controller that the site takes no part."""
-    return Confinement(hidden=[folder.root], accepted_gaps=site.spec.accepted_gaps)
+    return Confinement(hidden=_of_site(folder), accepted_gaps=site.spec.accepted_gaps)
+
+
+def _of_site(folder: SiteFolder) -> list[Path]:
+    """A part of the site's folder can be a link to another disk."""
+    parts = (SITE_KEY, folder.settings_file.name, "studies", "offers", "approved")
+    return [folder.root, *(folder.root / name for name in parts)]
 
 
 def _paths(folder: SiteFolder, dataset: Dataset) -> list[Path]:

@@ -36,6 +36,9 @@ LOG = "learner.log"
 _log = logging.getLogger(__name__)
 
 _CONFINEMENT = "confinement.json"
+_EMPTY = "empty"
+"""The current folder of the processes that stay outside the confinement."""
+
 _GRACE_SECONDS = 20
 _SHOWN_BYTES = 1 << 18
 """How much of a learner's output is copied at once, so that the service stays responsive."""
@@ -148,12 +151,10 @@ class Learner:
         self._deadline: float | None = None
         self._prepare(place, offer)
         environment = {name: value for name, value in os.environ.items() if name != LearnerVariable.PARK_AFTER_STOP}
-        if plan.confinement is not None and (folders := environment.get("PYTHONPATH")):
-            # An empty or relative entry would let the study's files run before the confinement begins.
-            environment["PYTHONPATH"] = os.pathsep.join(
-                str(Path(each).absolute()) for each in folders.split(os.pathsep)
-            )
         directory = None if plan.policy is None else place / "code"
+        if plan.confinement is not None:
+            # A launcher, or an empty entry of PYTHONPATH or LD_LIBRARY_PATH, loads files from the current folder.
+            (directory := place / _EMPTY).mkdir(exist_ok=True)
         with ExitStack() as stack:
             # In a pod, people look for the output in `kubectl logs`.
             in_pod = LearnerVariable.POD_NAME in os.environ
@@ -236,5 +237,4 @@ class Learner:
         return f"the learner was killed by {signal_name(number)}{advice}"
 
     def _outcome(self) -> tuple[JoinOutcome, str] | None:
-        # Reading anything else that confined code has put there, such as a pipe, could block.
-        return read_outcome(file) if (file := self._state_dir / OUTCOME_FILE).is_file() else None
+        return read_outcome(self._state_dir / OUTCOME_FILE)

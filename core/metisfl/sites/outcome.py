@@ -7,7 +7,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from metisfl.exits import LearnerExit
-from metisfl.host.files import write_text
+from metisfl.host.files import regular_file, write_text
 
 OUTCOME_FILE = "outcome.json"
 """`metisfl join` removes it when it starts, and writes it when it ends."""
@@ -20,6 +20,8 @@ UNREACHABLE_FILE = "unreachable"
 
 TOLD = "the site has declined"
 """The message of `metisfl join --decline`, once the controller knows."""
+
+_MAX_BYTES = 1 << 20
 
 
 class JoinOutcome(StrEnum):
@@ -46,9 +48,10 @@ def write_outcome(file: Path, outcome: JoinOutcome, message: str) -> None:
 
 
 def read_outcome(file: Path) -> tuple[JoinOutcome, str] | None:
-    """The outcome and its message; None if the file is missing or damaged."""
+    """The outcome and its message; None if the file is missing or damaged. A study's code can have written it."""
     try:
-        document = json.loads(file.read_text(encoding="utf-8"))
-        return JoinOutcome(document["outcome"]), str(document["message"])
-    except (OSError, ValueError, KeyError, TypeError):
+        with regular_file(file) as opened:
+            document = json.loads(opened.read(_MAX_BYTES))
+        return JoinOutcome(document["outcome"]), str(document["message"]).encode(errors="replace").decode()
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
         return None

@@ -2,14 +2,20 @@
 
 import subprocess
 import sys
+from pathlib import Path
+from site import getuserbase
 
+import click
 import pytest
 import yaml
 from click.testing import CliRunner
 
+from metisfl.cli.join import _check_current_folder
 from metisfl.cli.main import main
+from metisfl.confinement import landlock
 from metisfl.confinement.gaps import ConfinementError, Gap
 from metisfl.confinement.sandbox import Sandbox
+from metisfl.confinement.supervisor import Inside
 from metisfl.offers import OfferError, confining, weakening
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.service import Service
@@ -47,8 +53,6 @@ with ExitStack() as stack:
     ],
 )
 def test_the_probe_finds_what_older_kernels_without_namespaces_lack(version, expected):
-    from metisfl.confinement import landlock
-
     if landlock.version() < version:
         pytest.skip("this kernel is older")
     code = f"""
@@ -146,3 +150,82 @@ def test_less_confinement_is_recorded_as_weaker(site, tmp_path):
 )
 def test_only_the_script_and_its_arguments_are_offered(command, expected):
     assert Script.of(command.split()) == expected
+
+
+@on_linux
+def test_a_readable_folder_opens_neither_another_data_set_nor_a_linked_key(site, tmp_path, tmp_path_factory):
+    if not landlock.version():
+        pytest.skip("this kernel has no Landlock")
+    site(*INIT, "--confine")
+    (disk := tmp_path_factory.mktemp("disk")).joinpath("own").mkdir()
+    names = ["model", "own/part", "other", "site.key"]
+    for name in names:
+        (disk / name).touch()
+    (tmp_path / "site.key").unlink()
+    (tmp_path / "site.key").symlink_to(disk / "site.key")
+    folder = SiteFolder(tmp_path)
+    document = yaml.safe_load(folder.settings_file.read_text())
+    datasets = {name: {"parameters": {"data": str(disk / name)}} for name in ("own", "other")}
+    datasets["own"]["readable"] = [str(disk)]
+    document["spec"]["datasets"] = datasets | {"part": {"parameters": {"data": str(disk / "own/part")}}}
+    folder.settings_file.write_text(yaml.safe_dump(document))
+    settings = folder.settings()
+    given = confining.of_study(folder, settings, settings.spec.datasets["own"], folder.workplace("one"))
+    code = f"""
+from contextlib import suppress; from pathlib import Path, PosixPath; from metisfl.confinement.sandbox import Sandbox
+Sandbox({given.readable}, [], {given.hidden}).enter()
+for name in {names}:
+    with suppress(PermissionError):
+        print(name + Path({str(disk)!r}, name).read_text())
+"""
+    assert in_new_process(code) == ["model", "own/part"]
+
+
+def test_a_policy_must_not_be_in_a_writable_folder(tmp_path):
+    with pytest.raises(ConfinementError, match=r"policy\.yaml must not be in that folder"):
+        Sandbox([tmp_path / "policy.yaml"], [tmp_path]).check()
+
+
+@pytest.mark.parametrize("name", ["", "home", "site"])
+def test_join_does_not_take_a_home_or_a_site_for_code(tmp_path, monkeypatch, name):
+    (tmp_path / "home").mkdir()
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site" / "site.key").touch()
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path / name)
+    with pytest.raises(click.UsageError, match="holds only the code"):
+        _check_current_folder(())
+    _check_current_folder((Path(),))
+
+
+def test_the_learner_keeps_the_users_packages_and_precision(tmp_path):
+    variables = Inside(tmp_path, tmp_path, {}).variables({"JAX_ENABLE_X64": "1", "PASSWORD": "secret"})
+    command = [sys.executable, "-c", "import site; print(site.getuserbase())"]
+    assert subprocess.check_output(command, env=variables, text=True, timeout=120).strip() == getuserbase()
+    assert variables.keys() & {"JAX_ENABLE_X64", "PASSWORD"} == {"JAX_ENABLE_X64"}
+
+
+@on_linux
+def test_only_a_supervisors_own_processes_are_served():
+    code = """
+import os, socket; from metisfl.confinement.listening import serve
+listener = socket.socket(socket.AF_UNIX); listener.bind(""); listener.listen()
+def ask():
+    with socket.socket(socket.AF_UNIX) as client:
+        client.connect(listener.getsockname())
+        print(client.recv(9).decode() or "refused", flush=True)
+reading, writing = os.pipe()
+if os.fork() == 0:
+    os.close(writing)
+    serve(listener, lambda connection: connection.sendall(b"served"))
+    os.read(reading, 1)
+    if os.fork() == 0:
+        ask()
+    else:
+        os.wait()
+    os._exit(0)
+ask()
+os.close(writing)
+os.wait()
+"""
+    assert in_new_process(code) == ["refused", "served"]

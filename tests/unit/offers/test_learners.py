@@ -37,9 +37,22 @@ def test_in_a_pod_the_output_is_in_the_log_of_the_service(staged, monkeypatch, c
     assert ("study| round 1" in caplog.messages) == in_pod
 
 
-def test_the_search_path_of_the_service_does_not_lead_to_the_studys_code(staged, monkeypatch, tmp_path):
+@pytest.mark.parametrize("policy", [None, "{}"], ids=["declining", "learning"])
+def test_what_stays_outside_the_confinement_starts_in_an_empty_folder(staged, policy):
     stage = staged()
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", ":/opt/models:own")
-    shown = ending(stage, "echo $PYTHONPATH; exit 1", confinement="{}").message
-    assert shown.strip() == f"{tmp_path}:/opt/models:{tmp_path}/own"
+    study = stage.receive("study")
+    place = stage.folder.workplace(study.key)
+    plan = Plan(("sh", "-c", "echo $(pwd -P) $(ls -A); exit 1"), policy, stage.root, confinement="{}")
+    assert eventually(Learner(place, study.offer, plan).ending, "the end").message == str(place.resolve() / "empty")
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [("[" * 5000, "the last line"), (r'{"outcome": "Error", "message": "a\udc80"}', "a?")],
+    ids=["nested", "surrogate"],
+)
+def test_an_outcome_that_a_study_has_written_does_not_end_the_service(staged, tmp_path, content, message):
+    stage = staged()
+    (tmp_path / "written").write_text(content)
+    script = f"cp {tmp_path}/written {stage.folder.root}/studies/study/state/outcome.json; echo the last line; exit 1"
+    assert ending(stage, script).message == message
