@@ -53,7 +53,7 @@ def build_analysis(
     messages about missing code. `study`: all entries, for one with weights.
     Raises AnalysisError, and CodeError if the code cannot be imported.
     """
-    if problems := spec.problems(table) or list(weights_problems(spec, study)):
+    if problems := spec.problems(table) or list(weights_problems(spec, study, masked=masked)):
         raise AnalysisError("; ".join(problems))
     if spec.entrypoint is None:
         model = propensity_model(spec, study)

@@ -147,7 +147,16 @@ class Hazards(Regression):
         lines = self._design(rows, question)[:, chosen]
         references = [1.0 * (self.values(rows, each.name)[chosen] == 0) for each in self.variables if each.values]
         cells, powers = zip(*((rules.histogram(line), power_sums(line)) for line in (*lines, *references)), strict=True)
-        return {"event_cells": np.array(cells), "event_powers": np.array(powers)}
+        sums: dict[str, ArrayLike] = {"event_cells": np.array(cells), "event_powers": np.array(powers)}
+        if self.design.interactions:  # Some of their cells have no term of their own.
+            has_event = self.outcome(rows) != 0
+            sums["event_groups"] = [
+                self.count_persons(rows, group & has_event)
+                for name, groups in self.design.groups(lambda name: self.values(rows, name))
+                if name in self.design.interactions
+                for group in groups
+            ]
+        return sums
 
     def further_problems(self, totals: Arrays, fit: newton.Fit) -> Iterator[Problem]:
         yield from ()
@@ -167,7 +176,8 @@ class Hazards(Regression):
                 problems.append(Problem(reason=ProblemReason.HAZARDS_NOT_TESTED, message=message))
             else:
                 tests += self._tests(totals, fit)
-        if tests and tests[-1].p < _SIGNIFICANT:
+        # Among many terms, the test of all misses a single one. Those of the others have Bonferroni's correction.
+        if any(test.p * (len(tests) - 1 if test.term else 1) < _SIGNIFICANT for test in tests):
             names = [test.term for test in tests if test.term and test.p < 0.05]
             message = (
                 f"the hazards are not proportional, so the ratios{f' of {listed(names)}' * bool(names)} are averages "
@@ -193,7 +203,7 @@ class Hazards(Regression):
         return None
 
     def _shows_few_events(self, totals: Arrays) -> bool:
-        return any(
+        return bool(self.small(totals.get("event_groups", 0)).any()) or any(
             rules.shows_few_rows(cells, rules.squares_of(cells.sum(), powers), self.table.min_count)
             for cells, powers in zip(totals["event_cells"], totals["event_powers"], strict=True)
         )

@@ -9,7 +9,7 @@ from itertools import product
 import numpy as np
 from numpy.typing import NDArray
 
-from metisfl.analyses.built_in import LARGEST_VALUE, Floats
+from metisfl.analyses.built_in import CODES, LARGEST_VALUE, Floats
 from metisfl.analyses.interface import AnalysisError
 from metisfl.api.analyses import Term
 from metisfl.spec.model_terms import Factor, factors_of, is_plain
@@ -55,6 +55,18 @@ class Design:
                 shape = [len(each.values or ()) for each in categories]
                 cells = np.ravel_multi_index([values(each.name).astype(np.intp) for each in categories], shape)
                 yield entry, np.asarray(cells), int(np.prod(shape))
+
+    def groups(self, values: Callable[[str], Floats]) -> Iterator[tuple[str, Iterator[NDArray[np.bool_]]]]:
+        """For each column and each interaction: its name, and the sets of rows that its terms can set apart. These are
+        the values of a category, the rows in which a number differs from one of CODES, and their intersections."""
+
+        def of_column(column: ColumnSpec) -> list[NDArray[np.bool_]]:
+            own = values(column.name)
+            return [own == at for at in range(len(column.values))] if column.values else [own != at for at in CODES]
+
+        singles = {each.column: [self._declared[each.column]] for some in self._entries.values() for each in some}
+        for name, columns in (singles | self.interactions).items():
+            yield name, (reduce(np.logical_and, parts) for parts in product(*map(of_column, columns)))
 
     def _terms(self, entry: str) -> Iterator[Term]:
         factors = self._entries[entry]

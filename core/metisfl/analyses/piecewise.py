@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from metisfl.analyses import newton
-from metisfl.analyses.built_in import CODES, Counts, Floats, listed, named, presence, triangle
+from metisfl.analyses.built_in import Counts, Floats, listed, named, presence, triangle
 from metisfl.analyses.cox import Hazards
 from metisfl.analyses.interface import Arrays, Question, Rows, refuse_small
 from metisfl.analyses.regression import meat_of
@@ -143,7 +143,7 @@ class PiecewiseCox(Hazards):
             yield from [values] if column.values is None else (values == at for at in range(len(column.values)))
 
     def _at_risk(self, rows: Rows) -> dict[str, Counts]:
-        """For each column and each interaction of categories, of shape (groups, pieces): the persons at risk. The
+        """For each column and each interaction, of shape (groups, pieces): the persons at risk. The
         information has the time at risk of each group in each piece."""
         reached, persons = (self._exposure(rows) > 0).sum(axis=0), self.persons(rows)
 
@@ -153,14 +153,8 @@ class PiecewiseCox(Hazards):
                 np.maximum.at(last := np.zeros(len(persons), np.int64), persons[group], reached[group])
             return np.bincount(last, minlength=self.hidden_coefficients + 1)[:0:-1].cumsum()[::-1]
 
-        counts = {}
-        for column in self.variables:
-            values, levels = self.values(rows, column.name), range(len(column.values or ()))
-            groups = (values == at for at in levels) if levels else (values != code for code in CODES)
-            counts[column.name] = np.array(list(map(count, groups)))
-        for entry, cells, size in self.design.cells(lambda name: self.values(rows, name)):
-            counts[entry] = np.array([count(cells == at) for at in range(size)])
-        return counts
+        groups = self.design.groups(lambda name: self.values(rows, name))
+        return {name: np.array(list(map(count, each))) for name, each in groups}
 
     def _in_piece(self, rows: Rows) -> NDArray[np.bool_]:
         """Shape (pieces, rows): where each row ends. A piece includes its end."""

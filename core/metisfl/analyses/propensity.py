@@ -20,6 +20,7 @@ from numpy.typing import ArrayLike, NDArray
 from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed, named
 from metisfl.analyses.design import Design
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows, refuse_small
+from metisfl.analyses.regression import Regression
 from metisfl.analyses.site_effects import logistic_intercept
 from metisfl.analyses.weighted_table import WeightedTable
 from metisfl.api.analyses import (
@@ -77,7 +78,15 @@ class Weighted(BuiltIn):
         model = results.get(self._options.from_)
         estimates = [term.estimate for term in model.terms] if isinstance(model, RegressionResult) else []
         known = [0.0] * self._has_site_intercepts + [each for each in estimates if each is not None]
-        return Question(propensity=known) if len(known) == len(self._design.terms) + 1 else Question()
+        if model is None or len(known) != len(self._design.terms) + 1:
+            return Question()
+        is_confounded = any(each.reason is ProblemReason.SITES_CONFOUND for each in model.problems)
+        return Question(propensity=known, confounded=is_confounded and not self._tests_sites)
+
+    @property
+    def _tests_sites(self) -> bool:
+        """Whether the analysis compares only the pooled rows, and finds out itself if the sites confound that."""
+        return isinstance(self._inner, Regression) and not (self._inner.is_stratified or self.spec.heterogeneity)
 
     def check(self, rows: Rows, min_count: int) -> None:
         if len(np.unique(self.events(rows, self._treatment))) == 1 and self._has_site_intercepts:
@@ -163,7 +172,7 @@ class Weighted(BuiltIn):
             **{name: question[name] for name in ("propensity", MIN_SITES) if name in question},
             balance=np.array(differences, np.float64),
             arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
-            weight_flags=totals["weight_flags"] > 0,
+            weight_flags=np.append(totals["weight_flags"], question["confounded"]) > 0,
         )
 
     def _weighting(self, question: Question) -> Weighting:
@@ -190,8 +199,10 @@ class Weighted(BuiltIn):
             "groups may not overlap, so consider the estimand Overlap",
             f"analysis '{self._options.from_}' has rows that this one leaves out, so the weights were fitted to other "
             "rows; set table.analysedRows to Complete",
+            f"the sites confound analysis '{self._options.from_}', so its weights do not balance the groups within the "
+            "sites, even if the balance of all rows is good; that analysis needs site intercepts",
         )
-        reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS)
+        reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS, ProblemReason.SITES_CONFOUND)
         for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):
             yield Problem(reason=reason, message=message)
         if names := list(dict.fromkeys(each.column for each in weighting.balance if (each.after or 0) > _IMBALANCE)):

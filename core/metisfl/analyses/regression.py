@@ -55,7 +55,9 @@ _EVENTS_PER_TERM = 10
 """The usual rule of thumb, below which estimates tend to be too large."""
 
 _FEWEST_CLUSTERS = 30
-"""With fewer persons, clustered errors tend to be too small."""
+"""With fewer persons, or half as many in a group that a term compares, clustered errors tend to be too small."""
+
+_CLUSTERS = "cluster sizes by "
 
 MOST_DIAGNOSED = 80
 """With more terms, the matrices of diagnostics would not fit into an answer."""
@@ -209,7 +211,22 @@ class Regression(BuiltIn):
         overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
         if overflow:
             sums = {name: np.zeros_like(each) for name, each in sums.items()}
+        if "final" in question:
+            sums |= self._cluster_sizes(rows)
         return self._counts(rows) | self._counts_by_value(rows, question) | sums | {"overflow": int(overflow)}
+
+    def _cluster_sizes(self, rows: Rows) -> dict[str, ArrayLike]:
+        """The `power_sums` of the persons' numbers of rows, in all and in each of the design's groups."""
+        if (persons := self.persons(rows)) is None:
+            return {}
+
+        def sums(chosen: NDArray[np.intp]) -> Floats:
+            return power_sums(np.bincount(chosen).astype(np.float64))
+
+        return {"cluster_sizes": sums(persons)} | {
+            _CLUSTERS + name: np.array([sums(persons[group]) for group in groups]).T
+            for name, groups in self.design.groups(lambda name: self.values(rows, name))
+        }
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
         """A site's part of the first sum. `levels` counts the values of categories, and the CODES of numbers."""
@@ -448,9 +465,8 @@ class Regression(BuiltIn):
                 "be too large, and intervals too narrow"
             )
             yield Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message)
-        if totals.get("persons", _FEWEST_CLUSTERS) < _FEWEST_CLUSTERS:
-            message = f"with fewer than {_FEWEST_CLUSTERS} persons, clustered errors tend to be too small"
-            yield Problem(reason=ProblemReason.SMALL_SAMPLE, message=message)
+        if "cluster_sizes" in totals:
+            yield from _few_clusters(totals)
 
     def result(self, totals: Arrays, problems: list[Problem], **fields: Any) -> RegressionResult:
         events = int(totals["events"]) if self._shows_rows_with_event(totals) else None
@@ -695,6 +711,23 @@ def meat_of(scores: Floats, persons: NDArray[np.intp] | None) -> Floats:
     if persons is not None:
         scores = np.array([np.bincount(persons, line) for line in scores], np.float64)
     return scores @ scores.T
+
+
+def _few_clusters(totals: Arrays) -> Iterator[Problem]:
+    """Persons are counted by their effective number, because one with many rows leaves almost no residual."""
+    names = [
+        name.removeprefix(_CLUSTERS)
+        for name, sums in totals.items()
+        if name.startswith(_CLUSTERS) and is_small(effective_rows(sums), _FEWEST_CLUSTERS // 2).any()
+    ]
+    if effective_rows(totals["cluster_sizes"]) < _FEWEST_CLUSTERS:
+        names, what = [], f"fewer than {_FEWEST_CLUSTERS} persons have most of the rows"
+    elif names:
+        what = f"fewer than {_FEWEST_CLUSTERS // 2} persons have most of the rows with a value of {listed(names)}"
+    else:
+        return
+    message = f"{what}, so clustered errors tend to be too small"
+    yield Problem(reason=ProblemReason.SMALL_SAMPLE, message=message, terms=names)
 
 
 def _levels(column: ColumnSpec, values: Floats) -> Counts:

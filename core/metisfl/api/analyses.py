@@ -54,13 +54,14 @@ class ProblemReason(StrEnum):
     SITES_CONFOUND = "SitesConfound"
     """Site intercepts would move an estimate of a pooled Glm, or of a Cox with a shared baseline, by more than half a
     standard error; the problem names no terms if it is only known that the sites' outcomes differ. Or only
-    different sites have the rows that a term compares."""
+    different sites have the rows that a term compares. Or the model of the weights has this problem."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
     SMALL_SAMPLE = "SmallSample"
-    """Clustered errors rest on fewer than 30 persons, or logistic site intercepts on fewer than 20 rows each."""
+    """Clustered errors rest on fewer than 30 effective persons, or 15 in a group; or logistic site intercepts on fewer
+    than 20 rows each."""
     NOT_PROPORTIONAL = "NotProportional"
-    """The test of proportional hazards of all terms has p below 0.01."""
+    """The test of proportional hazards of all terms has p below 0.01, or that of one of k terms below 0.01 / k."""
     HAZARDS_NOT_TESTED = "HazardsNotTested"
     """The model is complete, but has no such test: a few events make up a term, or it has more than 80 terms."""
     NO_WEIGHTS = "NoWeights"

@@ -239,7 +239,8 @@ class Federation(BaseModel):
             problems = [*table.recipe.leaks()] if spec.kind.facts.has_model else []
             if problems := [*problems, *(table.recipe.against_noise() if spec.noise.facts.at_learners else ())]:
                 raise BrokenConstraintsError(f"spec: {problem}" for problem in problems)
-        if table and (problems := list(studies.problems(spec.analyses or (), table))):
+        masked = spec.privacy is not None and spec.privacy.secure_aggregation is not None
+        if table and (problems := list(studies.problems(spec.analyses or (), table, masked=masked))):
             raise BrokenConstraintsError(f"spec.analyses: {problem}" for problem in problems)
         return self
 

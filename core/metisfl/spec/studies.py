@@ -10,7 +10,7 @@ from typing import Annotated
 from pydantic import Field, TypeAdapter
 
 from metisfl.script_command import ENTRYPOINT as SCRIPT
-from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType, Family
+from metisfl.spec.analyses import MAX_ANALYSES, AnalysisSpec, AnalysisType, Family, Sites
 from metisfl.spec.conditions import equals, has, one_of
 from metisfl.spec.constraint import Constraint, Setting, require
 from metisfl.spec.groups import HAS_EVALUATORS
@@ -44,13 +44,13 @@ def read_analyses(text: str) -> list[AnalysisSpec]:
     return TypeAdapter[list[AnalysisSpec]](Analyses).validate_json(text) if text else []
 
 
-def problems(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:
+def problems(analyses: Sequence[AnalysisSpec], table: TableSpec, *, masked: bool = False) -> Iterator[str]:
     """What CEL rules cannot check within the API server's cost limit. The operator reports it instead."""
     names = [entry.name for entry in analyses]
     yield from (f"two analyses are named '{name}'" for name in dict.fromkeys(names) if names.count(name) > 1)
     for entry in analyses:
         yield from entry.problems(table)
-        yield from weights_problems(entry, analyses)
+        yield from weights_problems(entry, analyses, masked=masked)
     yield from unequal_times(analyses, table)
 
 
@@ -60,7 +60,7 @@ def propensity_model(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> A
     return next((each for each in earlier if entry.weights and each.name == entry.weights.from_), None)
 
 
-def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> Iterator[str]:
+def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec], *, masked: bool) -> Iterator[str]:
     if entry.weights is None:
         return
     model, start = propensity_model(entry, analyses), f"analysis '{entry.name}': weights.from"
@@ -70,6 +70,11 @@ def weights_problems(entry: AnalysisSpec, analyses: Sequence[AnalysisSpec]) -> I
         yield f"{start} must name a model without weights, and '{model.name}' has them"
     elif model.where != entry.where:
         yield f"{start} names '{model.name}', which has other rows; give both the same where"
+    elif masked and entry.type is AnalysisType.KAPLAN_MEIER and model.sites is Sites.INTERCEPTS:
+        yield (
+            f"{start} names '{model.name}', whose site intercepts the masks must hide, but the sums of a curve have "
+            "the weights of single rows; use a Cox model, or weights from a model without site intercepts"
+        )
 
 
 def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterator[str]:

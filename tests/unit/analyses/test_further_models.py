@@ -277,6 +277,58 @@ def test_no_sum_has_the_time_of_the_only_person_of_an_arm_in_a_piece(term, error
     assert (reasons(result), len(log)) == ({"SmallGroup": [term]}, 1)
 
 
+def test_no_sum_has_the_time_of_the_only_person_of_a_cell_of_two_numbers_in_a_piece():
+    frame = cohort().assign(smokes=lambda each: each.index % 2)
+    frame.loc[frame.index[(frame.drug * frame.smokes == 1) & (frame.time > 400)][1:], "time"] = 399
+    result = run(frame, **COX, terms=["drug", "smokes", "drug:smokes"], baseline={"cuts": ["400"]})
+    assert reasons(result) == {"SmallGroup": ["drug:smokes"]}
+
+
+@pytest.mark.parametrize("kind", [float, "category"])
+def test_a_reference_cell_with_one_event_has_no_test_of_proportional_hazards(kind):
+    frame = cohort().assign(smokes=lambda each: each.index % 2).astype({"smokes": kind})
+    cell = (frame.drug == 0) & (frame.smokes == 0)
+    frame["died"] = frame.died.where(~cell, 1.0 * (cell.cumsum() == 1))
+    assert "HazardsNotTested" in reasons(run(frame, **COX, terms=["arm", "smokes", "arm:smokes", "age"]))
+
+
+def test_many_terms_do_not_hide_one_whose_effect_changes():
+    frame, names = patients(1200), [f"x{index}" for index in range(50)]
+    frame[names] = np.random.default_rng(5).normal(size=(len(frame), len(names)))
+    frame["time"] = frame.time.where(frame.arm == "drug", 150 * (frame.time / 150) ** 0.75)
+    result = run(frame, min_count=1, **COX, terms=["arm", *names])
+    assert result.proportional_hazards[-1].p > 0.01
+    assert "arm" in reasons(result)["NotProportional"]
+
+
+@pytest.mark.parametrize("entry", [GLM["Gaussian"], COX], ids=["linear", "cox"])
+def test_clustered_errors_say_when_a_few_persons_have_most_rows(entry):
+    frame, entry = cohort().assign(person=lambda each: each.index), entry | {"terms": ["drug"], "errors": "Clustered"}
+    assert "SmallSample" not in reasons(run(frame, **entry))
+    one_large = frame.assign(person=frame.person.where(frame.site > 0, -1))
+    assert reasons(run(one_large, min_count=1, **entry))["SmallSample"] == []
+    frame["drug"] = 1.0 * (frame.index < 60)
+    few_treated = frame.assign(person=frame.person.where(frame.drug == 0, -1 - frame.site))
+    assert reasons(run(few_treated, min_count=1, **entry))["SmallSample"] == ["drug"]
+
+
+def test_weights_say_when_they_do_not_balance_the_groups_within_the_sites():
+    frame, entry = cohort(), COX | {"terms": ["drug"], "weights": {"from": "propensity", "estimand": "Overlap"}}
+    assert "SitesConfound" not in reasons(run(frame, **entry, propensity=PROPENSITY))
+    frame["drug"] = 1.0 * (frame.index % 5 <= frame.site)
+    model = PROPENSITY | {"outcome": "drug"}
+    assert "SitesConfound" in reasons(run(frame, **entry, propensity=model))
+    assert "SitesConfound" not in reasons(run(frame, **entry, propensity=model | {"sites": "Intercepts"}))
+
+
+def test_under_masks_a_curve_refuses_weights_that_would_show_site_intercepts():
+    frame, entry = cohort(), {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm"} | WEIGHTED
+    entry["propensity"] = PROPENSITY | {"sites": "Intercepts"}
+    assert run(frame, masked=False, **entry).weighting
+    with pytest.raises(AnalysisError, match="weights of single rows"):
+        run(frame, **entry)
+
+
 def test_each_piece_needs_events():
     entry = COX | {"terms": ["age"], "baseline": {"cuts": ["100", "102"]}}
     assert "the piece up to 102 has fewer than 11 events" in run(patients(), **entry).problems[0].message
