@@ -254,7 +254,7 @@ def join(
             _check_current_folder(readable)
         keys = [policy, identity, peers, key_file]
         given = _confinement(confinement, file, parameters, readable, accepted_gaps, keys)
-        parameters = {**given.parameters, **parameters}
+        parameters = given.parameters
         inside = _confine(given, bundle, state_dir, rules, output, is_script=bool(command))
     site = Site(
         entrypoint=entrypoint,
@@ -334,7 +334,7 @@ def _confinement(
         writable=[*given.writable, *([Path(log)] if log and Path(log).is_file() else [])],
         hidden=[*given.hidden, bundle.absolute(), *([SITES.absolute()] if file is None else [])],
         accepted_gaps=[*given.accepted_gaps, *map(Gap, accepted_gaps)],
-        parameters=given.parameters,
+        parameters={**given.parameters, **parameters},
     )
 
 

@@ -11,7 +11,8 @@ from metisfl.variables import LearnerVariable
 
 _FILES = (
     "This study is confined, and can write only its own folder. To let it read a path, add that to "
-    "spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`"
+    "spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`. A file that was replaced is "
+    "readable again after a restart"
 )
 _NETWORK = "This study is confined, and can connect only to its controller"
 _DENIED = re.compile("Permission denied|PermissionError")

@@ -20,7 +20,7 @@ from metisfl.sites import record_files
 from metisfl.sites.budget_file import RecordError, accounts_of, checked, read_checked
 from metisfl.sites.record import LIMITS, Record
 from metisfl.sites.record_files import Request
-from metisfl.sites.row_history import INDEX, RowHistory
+from metisfl.sites.row_history import INDEX, KEY_BYTES, RowHistory
 
 
 class Keeper:
@@ -78,7 +78,8 @@ class Keeper:
 
     def _only_adds(self, path: Path, content: bytes) -> bool:
         if path not in self._rules:
-            return hashlib.sha256(content).hexdigest() == path.name
+            # Sets without an index would count as a damaged record.
+            return hashlib.sha256(content).hexdigest() == path.name and (self._sets / INDEX).exists()
         name, grows = self._rules[path]
         old = read_checked(path, name, lambda stored: stored)
         with suppress(ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
@@ -88,7 +89,8 @@ class Keeper:
     def _history_grows(self, _: Any, new: Any) -> bool:
         after = RowHistory.of(self._sets, new)
         if (before := RowHistory.read(self._record)) is None:
-            return bool(bytes.fromhex(after.key))
+            # With too few earlier sums, later studies would not be warned that their rows are unknown.
+            return len(bytes.fromhex(after.key)) == KEY_BYTES and after.earlier_sums == self._record.counts()["sums"]
         return (
             (after.key, after.earlier_sums) == (before.key, before.earlier_sums)
             and after.sets[: len(before.sets)] == before.sets

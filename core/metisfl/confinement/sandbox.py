@@ -7,9 +7,11 @@ import os
 import socket
 import struct
 import sys
+from collections import deque
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 from metisfl.confinement import kernel, landlock, seccomp
@@ -22,6 +24,7 @@ _NO_SETUID_OR_DEVICES = 6
 _SET_INTERFACE_FLAGS, _UP = 0x8914, 1
 _NETLINK = 16
 _CAPABILITIES_VERSION = 0x20080522
+_MAX_ENTRIES = 100_000
 
 
 @dataclass(frozen=True)
@@ -49,6 +52,18 @@ class Sandbox:
             for path in (path for real, path in protected.items() if real.is_relative_to(folder)):
                 raise ConfinementError(f"a confined study can write {folder}, so {path} must not be in that folder")
 
+    def check_links(self, data: Path) -> None:
+        """Raises ConfinementError if a link in this folder leads out of reach. `glob` and `os.walk` skip a folder that
+        they cannot read, so a study would silently use a part of its data."""
+        granted = {Path(os.path.realpath(path)) for path, rights in self._grants() if rights != landlock.LIST}
+        for link in _links(data):
+            target = Path(os.path.realpath(link))
+            if granted.isdisjoint((target, *target.parents)) and os.access(target, os.R_OK):
+                raise ConfinementError(
+                    f"{link} is a link to {target}, which a confined study cannot read; remove the link, or add its "
+                    "target to spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`"
+                )
+
     def enter(self) -> None:
         """The process must have one thread. What the kernel lacks is left out, and `probe` finds it. Raises OSError."""
         if sys.platform == "linux":
@@ -65,6 +80,21 @@ class Sandbox:
         for path in self.readable:
             yield from _without(Path(os.path.realpath(path)), hidden)
         yield from ((path, landlock.WRITE) for path in (*self.writable, SHARED_MEMORY))
+        # CUDA is reported to find no device unless it can name its threads.
+        yield Path("/proc/self/task"), landlock.OVERWRITE
+
+
+def _links(folder: Path) -> Iterator[Path]:
+    """Those among the first entries below a folder, level by level, because a data set can have millions of files."""
+    folders, left = deque([folder]), _MAX_ENTRIES
+    while folders and left:
+        with suppress(OSError), os.scandir(folders.popleft()) as entries:
+            for entry in islice(entries, left):
+                left -= 1
+                if entry.is_symlink():
+                    yield Path(entry)
+                elif entry.is_dir():
+                    folders.append(Path(entry))
 
 
 def _without(path: Path, hidden: Collection[Path]) -> Iterator[tuple[Path, int]]:

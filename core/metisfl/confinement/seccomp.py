@@ -48,6 +48,9 @@ _FIRST_UNKNOWN = 463
 """Later calls, and those of x32, are answered as by an older kernel."""
 
 _TYPING_INTO_A_TERMINAL = (0x5412, 0x541C)  # TIOCSTI, TIOCLINUX
+_CHANGING_ATTRIBUTES = (0x40086602, 0x401C5820, 0x40806685)  # FS_IOC_SETFLAGS, _FSSETXATTR, _ENABLE_VERITY
+"""A file's owner can use them on a file that is only open for reading, for example to exclude it from backups."""
+
 _LOAD, _IF_EQUAL, _IF_AT_LEAST, _RETURN = 0x20, 0x15, 0x35, 0x06
 _NUMBER, _ARCHITECTURE, _ARGUMENTS = 0, 4, 16
 _MODE_FILTER = 2
@@ -81,10 +84,11 @@ def restrict(families: Collection[int]) -> None:
 def _program(column: int, architecture: int, families: Collection[int]) -> bytes:
     unknown, denied, ignored = _answer(errno.ENOSYS), _answer(errno.EACCES), _answer(0)
     sockets = _load(0) + b"".join(_when(family, _ALLOW) for family in families) + denied
+    requests = b"".join(_when(request, denied) for request in (*_TYPING_INTO_A_TERMINAL, *_CHANGING_ATTRIBUTES))
     rules: dict[tuple[int, int | None], bytes] = {
         _SOCKET: sockets,
         _SOCKETPAIR: sockets,
-        _IOCTL: _load(1) + b"".join(_when(request, denied) for request in _TYPING_INTO_A_TERMINAL) + _ALLOW,
+        _IOCTL: _load(1) + requests + _ALLOW,
         # With a limit on its time, another process could be ended.
         _PRLIMIT: _load(0) + _when(0, _ALLOW) + _if_null(2) + denied,
         # Only the present time may be set, so that a change of a file cannot be hidden.

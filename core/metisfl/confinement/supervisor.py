@@ -115,6 +115,8 @@ def confine(
         writable += filter(None, [confinement.code])
         sandbox = Sandbox(readable, writable, confinement.hidden, found.namespaces, network)
         sandbox.check()
+        if data := confinement.parameters.get("data"):
+            sandbox.check_links(Path(data))
         _say(f"the learner is {applied}")
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)

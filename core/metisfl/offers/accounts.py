@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -9,6 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from metisfl.display.formatting import size
+from metisfl.host.files import regular_file
 from metisfl.offers import OfferError, limits
 from metisfl.offers.folder import SiteFolder
 from metisfl.offers.journal import Entry, Event
@@ -138,11 +141,15 @@ def decision_line(entry: Entry) -> str:
 
 
 def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
+    """Raises LedgerError."""
     counts, total = Counter[str](), 0
     for entry in entries:
+        count = entry.get("bytes", 0)
+        if not (isinstance(entry.get("kind"), str) and isinstance(count, int) and 0 <= count <= sys.maxsize):
+            raise ledger.LedgerError("an entry has no valid kind or size")
         if entry["kind"] not in _NOT_SENT:
             counts[entry["kind"] if entry["kind"] in _SENT else ""] += 1
-            total += entry.get("bytes", 0)
+            total += count
     phrases = [f"{counts[kind]} × {text}" for kind, text in _SENT.items() if counts[kind]]
     phrases += [f"{plural(counts[''], 'other message')}, such as warnings and the code's checksum"] * bool(counts[""])
     return [*phrases, f"{size(total)} of model data in all"] if total else phrases
@@ -154,5 +161,7 @@ def _ledger(place: Path, study: Study, entries: Iterable[Entry]) -> Iterator[led
     if not study.has_started:
         return
     file, has_ended = place / "state" / ledger.FILE, any(entry.kind is Event.ENDED for entry in entries)
-    if file.is_file() or has_ended or not file.parent.is_dir():
+    if os.path.lexists(file) or has_ended or not file.parent.is_dir():
+        # Confined code can leave a pipe here, or a link to the ledger of another study.
+        regular_file(file).close()
         yield from ledger.read_ledger(file)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
+from metisfl.confinement import system
 from metisfl.confinement.gaps import NOT_CONFINED, ConfinementError, Gap, check_accepted, described, in_order
 from metisfl.confinement.probe import probe
 from metisfl.confinement.supervisor import Confinement
@@ -42,7 +44,9 @@ def check(site: Site) -> None:
 def gaps_of(site: Site, terms: StudyTerms | None = None) -> list[Gap]:
     """Those that a study would have. Raises OfferError."""
     has_network = Gap.SCRIPT_NETWORK in site.spec.accepted_gaps and (terms is None or terms.script is not None)
-    return in_order(gaps() if has_network else gaps() - {Gap.SCRIPT_NETWORK})
+    # A launcher can take features of the kernel away, and the learner then starts with any gap that is accepted.
+    found = gaps() | {*site.spec.accepted_gaps} if site.spec.launcher else gaps()
+    return in_order(found if has_network else found - {Gap.SCRIPT_NETWORK})
 
 
 def applied(site: Site, terms: StudyTerms | None = None) -> str:
@@ -69,21 +73,11 @@ def of_study(folder: SiteFolder, site: Site, dataset: Dataset, place: Path) -> C
     own = _paths(folder, dataset)
     if folder.root.resolve() in own:
         raise OfferError(f"a confined study cannot read the site's folder; move its data out of {folder.root}")
-    others = (
-        (folder.root / name).resolve() for each in site.spec.datasets.values() if (name := each.parameters.get("data"))
-    )
-    # Data sets and keys can be in a folder that all studies read, such as /usr/local/share.
-    keys = (folder.root / name for each in site.spec.datasets.values() for name in _keys(each))
-    own_keys = {(folder.root / name).resolve() for name in _keys(dataset)}
-    # Another data set can be a part of this one. It is not a part of a folder of models.
-    data = [(folder.root / name).resolve() for name in [dataset.parameters.get("data")] if name]
-    hidden = [path for path in others if path not in own and not any(map(path.is_relative_to, data))]
-    hidden += [path for path in keys if path.resolve() not in own_keys]
     return Confinement(
         readable=own,
         # Scripts and frameworks write into the current folder. The code is unpacked again at each start.
         code=place / "code",
-        hidden=[*_of_site(folder), *hidden],
+        hidden=[*_of_site(folder), *_of_other_datasets(folder, site, dataset)],
         accepted_gaps=site.spec.accepted_gaps,
         parameters=folder.parameters(dataset),
     )
@@ -98,6 +92,24 @@ def _of_site(folder: SiteFolder) -> list[Path]:
     """A part of the site's folder can be a link to another disk."""
     parts = (SITE_KEY, folder.settings_file.name, "studies", "offers", "approved")
     return [folder.root, *(folder.root / name for name in parts)]
+
+
+def _of_other_datasets(folder: SiteFolder, site: Site, own: Dataset) -> Iterator[Path]:
+    """Their files can be in a folder that this study reads, such as /usr/local/share."""
+
+    def resolved(*names: str | Path | None) -> list[Path]:
+        return [(folder.root / name).resolve() for name in names if name]
+
+    data, named, keys = resolved(own.parameters.get("data")), _paths(folder, own), resolved(*_keys(own))
+    # Another data set's `readable` can name what this study needs anyway, such as /usr.
+    needed = resolved(*system.readable(os.environ), *keys, own.identity.peers if own.identity else None)
+    for other in site.spec.datasets.values():
+        readable = (path for path in resolved(*other.readable) if path not in needed)
+        for path in (*resolved(other.parameters.get("data")), *readable):
+            # Another data set can be a part of this one. It is not a part of a folder of models.
+            if path not in named and not any(map(path.is_relative_to, data)):
+                yield path
+        yield from (path for path in resolved(*_keys(other)) if path not in keys)
 
 
 def _paths(folder: SiteFolder, dataset: Dataset) -> list[Path]:

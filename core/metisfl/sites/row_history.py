@@ -25,6 +25,7 @@ from metisfl.sites.row_sets import RowSet, Snapshot
 Outcome: TypeAlias = Literal["answered", "refused", "allowed"]
 
 INDEX = "index.json"
+KEY_BYTES = 32
 
 
 @dataclass(frozen=True)
@@ -80,7 +81,7 @@ class RowHistory:
     """Methods block, and raise RecordError. Without a `folder`, the history is only in memory."""
 
     folder: Path | None = None
-    key: str = field(default_factory=lambda: secrets.token_hex(32), repr=False)
+    key: str = field(default_factory=lambda: secrets.token_hex(KEY_BYTES), repr=False)
     earlier_sums: int = 0
     """The number of sums that the record had before it had this part. Their rows are not known."""
 

@@ -1,5 +1,6 @@
 """The probe, and what a site does about the gaps that it finds."""
 
+import errno
 import subprocess
 import sys
 from pathlib import Path
@@ -158,7 +159,7 @@ def test_a_readable_folder_opens_neither_another_data_set_nor_a_linked_key(site,
         pytest.skip("this kernel has no Landlock")
     site(*INIT, "--confine")
     (disk := tmp_path_factory.mktemp("disk")).joinpath("own").mkdir()
-    names = ["model", "own/part", "other", "site.key"]
+    names = ["model", "own/part", "other", "labels", "site.key"]
     for name in names:
         (disk / name).touch()
     (tmp_path / "site.key").unlink()
@@ -167,6 +168,7 @@ def test_a_readable_folder_opens_neither_another_data_set_nor_a_linked_key(site,
     document = yaml.safe_load(folder.settings_file.read_text())
     datasets = {name: {"parameters": {"data": str(disk / name)}} for name in ("own", "other")}
     datasets["own"]["readable"] = [str(disk)]
+    datasets["other"]["readable"] = [str(disk / "labels"), sys.prefix]
     document["spec"]["datasets"] = datasets | {"part": {"parameters": {"data": str(disk / "own/part")}}}
     folder.settings_file.write_text(yaml.safe_dump(document))
     settings = folder.settings()
@@ -179,6 +181,43 @@ for name in {names}:
         print(name + Path({str(disk)!r}, name).read_text())
 """
     assert in_new_process(code) == ["model", "own/part"]
+    assert Path(sys.prefix).resolve() not in given.hidden
+
+
+def test_a_link_must_not_lead_out_of_the_data(tmp_path):
+    data, disk = tmp_path / "data", tmp_path / "disk"
+    (data / "2026").mkdir(parents=True)
+    disk.mkdir()
+    for name, target in (("latest", data / "2026"), ("broken", tmp_path / "missing"), ("2026/ward", disk)):
+        (data / name).symlink_to(target)
+    Sandbox([data, disk], []).check_links(data)
+    for sandbox in (Sandbox([data], []), Sandbox([tmp_path], [], [disk])):
+        with pytest.raises(ConfinementError, match=r"ward is a link to .*disk, .*--readable"):
+            sandbox.check_links(data)
+
+
+def test_with_a_launcher_each_accepted_gap_is_stated(site, tmp_path):
+    site(*INIT, "--confine")
+    settings = SiteFolder(tmp_path).settings()
+    for launcher, expected in (([], "gaps Signals"), (["bwrap"], "gaps Signals, SharedMemory")):
+        spec = settings.spec.model_copy(update={"launcher": launcher, "accepted_gaps": [Gap.SHARED_MEMORY]})
+        assert confining.applied(settings.model_copy(update={"spec": spec})).endswith(expected)
+
+
+@on_linux
+def test_a_study_names_its_threads_but_changes_no_attributes_of_its_data(tmp_path):
+    if confining.gaps() & {Gap.FILES, Gap.PERMISSIONS}:
+        pytest.skip("this kernel lacks Landlock or seccomp")
+    code = f"""
+import fcntl, os; from pathlib import Path; from metisfl.confinement.sandbox import Sandbox
+Sandbox([Path({str(tmp_path)!r})], []).enter()
+Path("/proc/thread-self/comm").write_text("cuda")
+try:
+    fcntl.ioctl(os.open({str(tmp_path)!r}, os.O_RDONLY), 0x40086602, bytes(8))
+except OSError as error:
+    print(error.errno)
+"""
+    assert in_new_process(code) == [str(errno.EACCES)]
 
 
 def test_a_policy_must_not_be_in_a_writable_folder(tmp_path):

@@ -1,6 +1,7 @@
 """A confined learner's record, through the process that keeps it."""
 
 import json
+import shutil
 import socket
 import tempfile
 from dataclasses import replace
@@ -94,6 +95,20 @@ def test_a_set_of_rows_is_stored_only_under_its_digest(record):
         with pytest.raises(OSError, match="can only add"):
             record_files.write(history.folder / name, b"other")
         assert history._load(name) == b"rows"
+
+
+@pytest.mark.parametrize("wrong", [{"earlier_sums": 0}, {"key": "00"}])
+def test_the_first_index_states_the_earlier_sums_and_precedes_all_sets(record, wrong):
+    shutil.rmtree(record.folder.with_name("kept") / "rows.sets")
+    record.count("sums", None, "a")
+    first = RowHistory(record.folder / "rows.sets", earlier_sums=1)
+    with record.budget.locked():
+        with pytest.raises(RecordError, match="can only add"):
+            replace(first, **wrong).save()
+        with pytest.raises(OSError, match="can only add"):
+            first._store(b"rows")
+    with RowHistory.locked(record) as history:
+        assert history.earlier_sums == 1
 
 
 def test_nothing_is_written_without_the_lock(tmp_path):

@@ -1,6 +1,7 @@
 """What a steward can show afterwards, and is told meanwhile."""
 
 import json
+import os
 import shutil
 from html.parser import HTMLParser
 
@@ -182,3 +183,13 @@ def test_modules_are_found_behind_adapters_folders_and_terms(staged):
     needed = review.needed_modules(terms, {"models/xgboost.py": b"", "other.py": code})
     assert {"xgboost", "torch", "pandas", "learner"} <= set(needed)
     assert "models" not in needed
+
+
+def test_a_study_cannot_stop_the_report_or_borrow_a_ledger(staged):
+    with_history(stage := staged())
+    file = stage.place(SITE, "one") / "state" / "ledger.jsonl"
+    other = file.rename(stage.root / "other.jsonl")
+    for leave in (os.mkfifo, lambda at: at.symlink_to(other), lambda at: LedgerFile(at).append("a", {"bytes": "b"})):
+        leave(file)
+        assert "the ledger of one cannot be read" in stage.command("report")
+        file.unlink()
