@@ -27,6 +27,8 @@ _MAX_OPERATIONS = 2000
 _ARITHMETIC = {ast.Add: "+", ast.Sub: "-", ast.Mult: "*", ast.Div: "/", ast.Pow: "**"}
 _COMPARISONS = {ast.Eq: "==", ast.NotEq: "!=", ast.Lt: "<", ast.LtE: "<=", ast.Gt: ">", ast.GtE: ">="}
 _FUNCTIONS = ("abs", "cut", "exp", "log", "max", "min", "missing", "sqrt")
+_TRUE = {"1", "t", "true", "y", "yes"}
+_FALSE = {"0", "f", "false", "n", "no"}
 _ADVICE: Mapping[type, str] = {
     ast.Attribute: "a name with a point must stand in backticks, such as `fu.date`",
     ast.BitAnd: "write 'and' instead of '&'",
@@ -229,6 +231,8 @@ class _Parser:
             return self._recoded(at, node, values)
         if node.type.kind is not Kind.MISSING and (node.type.kind is not Kind.CONDITION or len(values) != 2):
             self._refuse(at, "a column with values needs cut(), its values in if-else, or a condition and two values")
+        if node.type.kind is Kind.CONDITION and values[0].lower() in _TRUE and values[1].lower() in _FALSE:
+            self._refuse(at, f"the first of the values is for false, so {values[0]!r} must be the second; swap them")
         return self._node(at, "same", own, node)
 
     def _recoded(self, at: ast.expr, node: Node, values: tuple[str, ...]) -> Node:

@@ -1,7 +1,8 @@
 """Computes the expressions of `metisfl.spec.expressions` for all rows of a table. Pure.
 
 All values are float64, and NaN where they are missing. As in SQL and R, `a and b` is false if one is false, `a or b` is
-true if one is true, and anything else that depends on a missing value is missing.
+true if one is true, and anything else that depends on a missing value is missing. Numbers that differ only by
+rounding are equal, so 1.2 - 0.9 >= 0.3 holds as it does on paper.
 """
 
 from __future__ import annotations
@@ -24,9 +25,13 @@ Mask: TypeAlias = NDArray[np.bool_]
 _LARGEST = 1e24
 """As for the numbers in a file."""
 
+_ROUNDING, _MOST_ROUNDING = 1e-12, 1e-6
+"""A difference is due to rounding if it is at most this share of a number, and at most this large."""
+
 _FEW = 10
 _NEARLY_ALL = 0.95
-"""A number singles out up to `_FEW` persons, and up to one in `_FEW`, if they have this share of its spread."""
+"""A number singles out up to one person in `_FEW` if they have this share of its spread, and are at most `_FEW`, or
+fewer than `minCount`."""
 
 _EXTREME = "extreme values"
 
@@ -154,6 +159,7 @@ class Evaluation:
         formula, declared, trace = self.recipe.formulas[name], self.recipe.columns[name], Trace()
         values = self._compute(formula, np.ones(self.size, np.bool_), trace)
         low, high = float(declared.min or -_LARGEST), float(declared.max or _LARGEST)
+        values = _snapped_to_any(values, (low, high))
         for rows, why in (
             (values < low, f"is below its min of {low:g}"),
             (values > high, f"is above its max of {high:g}"),
@@ -168,8 +174,10 @@ class Evaluation:
             values = self._operate(node, rows, trace)
         if node.type.kind is Kind.CONDITION and node.operation not in ("column", "same", "not", "truth"):
             _divide(trace, node, rows, true=values == 1, false=values == 0)
-        elif trace.persons is not None and _reshapes(node) and (few := _extreme(values, rows, trace.persons)).any():
-            _add(trace.conditions, Place(node, _EXTREME), few)
+        elif trace.persons is not None and _reshapes(node):
+            few = _extreme(values, rows, trace.persons, max(_FEW, self.recipe.table.min_count - 1))
+            if few.any():
+                _add(trace.conditions, Place(node, _EXTREME), few)
         return values
 
     def _operate(self, node: Node, rows: Mask, trace: Trace) -> Floats:
@@ -184,6 +192,12 @@ class Evaluation:
                 branches = zip(node.arguments[1:], (test == 1, test == 0), strict=True)
                 chosen, other = (self._compute(each, rows & own, trace) for each, own in branches)
                 return _unless_missing(np.where(test == 1, chosen, other), test)
+            case "missing":
+                # A value that is not valid stays undecided. Otherwise, a criterion would exclude its row unnoticed.
+                inner = Trace(persons=trace.persons)
+                absent = np.isnan(self._compute(node.arguments[0], rows, inner))
+                trace.include(inner, rows)
+                return np.where(absent & np.any(list(inner.faults.values()), axis=0), np.nan, absent)
             case "and" | "or":
                 decisive, result = float(node.operation == "or"), np.full(self.size, float(node.operation == "and"))
                 for each in node.arguments:
@@ -201,10 +215,8 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
             return first
         case "not":
             return 1 - first
-        case "missing":
-            return np.isnan(first).astype(np.float64)
         case "in":
-            return _unless_missing(np.isin(first, node.constants), first)
+            return _unless_missing(np.isin(_snapped_to_any(first, node.constants), node.constants), first)
         case "recode":
             return _unless_missing(np.take(node.constants, np.nan_to_num(first).astype(np.intp)), first)
         case "truth":
@@ -212,7 +224,7 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
             wrong = (first != 0) & (first != 1) & ~np.isnan(first)
             return _without(first, wrong, Place(node, "is used as a condition, and is neither 0 nor 1"), rows, trace)
         case "cut":
-            groups = _unless_missing(np.searchsorted(node.constants, first), first)
+            groups = _unless_missing(np.searchsorted(node.constants, _snapped_to_any(first, node.constants)), first)
             _divide(trace, node, rows, **{f"group {at + 1}": groups == at for at in range(len(node.constants) + 1)})
             return groups
         case "min" | "max":
@@ -221,7 +233,10 @@ def _apply(node: Node, arguments: list[Floats], rows: Mask, trace: Trace) -> Flo
             _divide(trace, node, rows, **passed)
             return chosen
         case comparison if comparison in _COMPARISONS:
-            return _unless_missing(_COMPARISONS[comparison](*arguments), *arguments)
+            return _unless_missing(_COMPARISONS[comparison](_snapped(*arguments), arguments[1]), *arguments)
+        case "+" | "-":
+            # Terms that cancel give exactly 0, next to which no rounding would be small.
+            arguments = [_snapped(first, arguments[1] if node.operation == "-" else -arguments[1]), arguments[1]]
     values = _unless_missing(_NUMERIC[node.operation](*arguments), *arguments)  # NaN ** 0 would be 1.
     if node.operation == "abs":
         _divide(trace, node, rows, negative=first < 0, positive=first > 0)
@@ -239,7 +254,7 @@ def _reshapes(node: Node) -> bool:
     return node.type.kind is Kind.NUMBER and bool(node.arguments[1].columns if node.operation == "/" else varying)
 
 
-def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp]) -> Mask:
+def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp], most: int) -> Mask:
     """Among `rows`, those of the few persons who have nearly all of the distances from the median, if there are any."""
     rows = rows & ~np.isnan(values)
     if not rows.any():
@@ -249,11 +264,22 @@ def _extreme(values: Floats, rows: Mask, persons: NDArray[np.intp]) -> Mask:
     # Each person counts once, so that one with most of the rows cannot become the median.
     means = np.bincount(owners, values, len(persons))[sizes > 0] / sizes[sizes > 0]
     distances = np.bincount(owners, np.abs(values - np.median(means)), len(persons))
-    few = max(1, min(_FEW, len(means) // _FEW))
+    few = max(1, min(most, len(means) // _FEW))
     largest = np.sort(np.partition(distances, -few)[-few:])[::-1]
     if largest[0] and (enough := largest.cumsum() >= _NEARLY_ALL * distances.sum()).any():
         return np.asarray(rows & (distances >= largest[enough.argmax()])[persons])
     return np.zeros_like(rows)
+
+
+def _snapped(values: Floats, targets: Floats) -> Floats:
+    """A value that differs from the target of its row only by rounding becomes the target."""
+    tolerances = np.minimum(_ROUNDING * np.abs(targets), _MOST_ROUNDING)
+    return np.where(np.abs(values - targets) <= tolerances, targets, values)
+
+
+def _snapped_to_any(values: Floats, constants: Sequence[float]) -> Floats:
+    ordered = np.sort(constants)
+    return _snapped(values, ordered[np.searchsorted((ordered[1:] + ordered[:-1]) / 2, values)]) if constants else values
 
 
 def _missing(arguments: Iterable[Floats]) -> Mask:

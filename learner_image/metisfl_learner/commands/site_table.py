@@ -52,9 +52,9 @@ def _of_expressions(
     rows: Rows, table: TableSpec, analyses: Sequence[AnalysisSpec], *, clips: bool
 ) -> list[tuple[str, str]]:
     try:
-        derivation = Derivation(rows, recipe_of(table), clips=clips)
+        derivation = Derivation(rows, recipe_of(table), analyses, clips=clips)
         if analyses:
-            derivation.within(analyses, table)
+            derivation.within(table)
         else:
             derivation.require_rows()
             derivation.table([column.name for column in table.columns])

@@ -147,7 +147,8 @@ class SimilarRows:
         Only the rows of criteria are stored, which the census counts. Rows that are never summed must not stand in the
         way of a corrected study.
         """
-        if analysis not in self._judged and (analysis is not None or self._refuses):
+        counts_criteria = any(used.criteria.values())
+        if analysis not in self._judged and (analysis is not None or self._refuses or counts_criteria):
             self._with_history(lambda history: self._admit(history, used, analysis))
             self._judged.add(analysis)
 

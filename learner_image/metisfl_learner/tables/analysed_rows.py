@@ -47,9 +47,9 @@ class _Selection:
     """The rows of a split that the analyses of a study get."""
 
     def __init__(self, split: Split, entries: Sequence[AnalysisSpec], table: TableSpec) -> None:
-        self._derivation = derivation = Derivation(split.rows, recipe_of(table))
+        self._derivation = derivation = Derivation(split.rows, recipe_of(table), entries)
         evaluation, study = derivation.evaluation, derivation.selection
-        self._within = derivation.within(entries, table)
+        self._within = derivation.within(table)
         persons = None if table.person is None else split.names
         self.excluded = [n for each in (study, *self._within.values()) for n in flow.counts(each.excluded, persons)]
         self.kept = study.kept.copy()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 
 import numpy as np
@@ -24,6 +25,12 @@ _YEARS = range(1800, 2200)
 _DAY_ZERO = day_of(datetime.date(1899, 12, 31))
 """Spreadsheets and databases write this day, the one before or the one after for an empty date."""
 
+_EPOCHS = (day_of(datetime.date(1960, 1, 1)), 0)
+"""An empty date that became the number 0 is this day in SAS and Stata, or in Unix time."""
+
+_FAR = 5 * 365
+_UTC_HOUR = re.compile(r"[ t](\d\d):(00|30)(?::00(?:\.0+)?)? ?(?:z|\+00(?::?00)?)$")
+
 
 def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
     """Days since 1970, and NaN for missing values. The time of day is ignored. Raises CellError."""
@@ -41,8 +48,7 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
             f"Correct it, or name the column's format, as in {own.parameter('dates', 'DD.MM.YYYY')}"
         )
         raise CellError(at, problem + own.missing_advice(text), int(wrong.sum()))
-    distances = np.abs(found - _DAY_ZERO)
-    if (empty := distances <= 1).any() and not ((distances > 1) & (distances < 5 * 365)).any():
+    if (empty := _perhaps_empty(found)).any():
         text = texts[positions[at := int(empty.argmax())]].strip()
         problem = f"{shown(text)} is far from all other dates, and is what some programs write for an empty one"
         raise CellError(at, problem + own.missing_advice(text), int(empty.sum()))
@@ -53,7 +59,35 @@ def to_days(cells: Cells, notation: Notation) -> NDArray[np.float64]:
             f"{notation.dates}, so a spreadsheet may have swapped its day and month; export the column in one format"
         )
         raise CellError(at, problem, int(doubtful.sum()))
+    known = np.flatnonzero(~np.isnan(found))
+    if _are_eastern_midnights(texts[each] for each in np.unique(positions[known])):
+        problem = (
+            f"{shown(texts[positions[known[0]]])} and the other dates look like local midnights that were converted to "
+            "UTC, which makes them one day too early; export the column as dates, or in local time"
+        )
+        raise CellError(int(known[0]), problem, len(known))
     return np.asarray(found)
+
+
+def _perhaps_empty(days: NDArray[np.float64]) -> NDArray[np.bool_]:
+    distances = np.abs(days - _DAY_ZERO)
+    empty = (distances <= 1) & ~((distances > 1) & (distances < _FAR)).any()
+    for epoch in _EPOCHS:
+        others = days[np.abs(days - epoch) > 1]
+        # People were born on these days, so they only count if they are long before all others.
+        if len(others) and others.min() > epoch + _FAR:
+            empty |= np.abs(days - epoch) <= 1
+    return np.asarray(empty)
+
+
+def _are_eastern_midnights(texts: Iterable[str]) -> bool:
+    """Whether all have the same time after noon in UTC, apart from summer time, as Spark and JavaScript store dates."""
+    hours = set()
+    for text in texts:
+        if not (found := _UTC_HOUR.search(text.strip().lower())):
+            return False
+        hours.add(int(found[1]) + int(found[2]) / 60)
+    return bool(hours) and min(hours) > 12 and max(hours) - min(hours) <= 1
 
 
 def _perhaps_swapped(days: NDArray[np.float64], is_iso: NDArray[np.bool_]) -> NDArray[np.bool_]:

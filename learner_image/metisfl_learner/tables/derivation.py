@@ -24,10 +24,13 @@ class Derivation:
     `clips`: a value that is not valid becomes missing, because a refusal would be an answer without noise.
     """
 
-    def __init__(self, rows: Rows, recipe: Recipe, *, clips: bool = False) -> None:
-        self._rows, self._clips = rows, clips
+    def __init__(
+        self, rows: Rows, recipe: Recipe, analyses: Sequence[AnalysisSpec] = (), *, clips: bool = False
+    ) -> None:
+        self._rows, self._analyses, self._clips = rows, analyses, clips
         # 0.1 as a float32 is above 0.1, so a comparison would depend on the format of the file.
-        decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if not recipe.is_plain}
+        compares = not recipe.is_plain or any(each.where for each in analyses)
+        decimals = {name: _as_written(rows.columns[name]) for name in rows.float32 if compares}
         self.evaluation = Evaluation(recipe, {**rows.columns, **decimals}, len(rows.numbers), clips=clips)
         self.selection = self.evaluation.select(recipe.criteria)
         self.check(self.selection.trace)
@@ -53,11 +56,11 @@ class Derivation:
         if not self.selection.kept.any():
             raise TableError(f"{self._rows.name}: no row meets spec.where, so this site cannot take part")
 
-    def within(self, analyses: Sequence[AnalysisSpec], table: TableSpec) -> dict[str | None, Selection]:
-        """The selected rows that also meet each `where` of these analyses."""
-        evaluation, wheres = self.evaluation, dict.fromkeys(each.where for each in analyses)
+    def within(self, table: TableSpec) -> dict[str | None, Selection]:
+        """The selected rows that also meet each `where` of the analyses."""
+        evaluation, wheres = self.evaluation, dict.fromkeys(each.where for each in self._analyses)
         found = {each: evaluation.select(evaluation.recipe.criteria_of(each), self.selection.kept) for each in wheres}
-        for each in analyses:
+        for each in self._analyses:
             self.check(found[each.where].trace)
             self.check(evaluation.trace(each.reads(table), found[each.where].kept))
         return found

@@ -73,6 +73,12 @@ def test_categories_cuts_dates_and_backticks():
     assert computed("`größe (cm)` /\n 100 + `a`", **{"größe (cm)": [150], "a": [1]})[0].tolist() == [2.5]
 
 
+def test_only_a_difference_that_is_due_to_rounding_is_ignored():
+    a, b = [1.2, 1.4, 1.2 - 1e-9, 1e15], [0.9, 1.1, 0.9, 1e15 - 1]
+    assert computed("a - b >= 0.3", a=a, b=b)[0].tolist() == [1, 1, 0, 1]
+    assert computed("a > 0", a=[1e-300, 0])[0].tolist() == [1, 0]
+
+
 def test_only_rows_that_reach_an_operation_can_fail_in_it():
     assert computed("log(a)", a=[1, 0, NAN, -1])[1] == {"log(a)": [1, 3]}
     assert not any(computed("log(a) if a > 0 else 0", a=[1, 0])[1].values())
@@ -145,6 +151,7 @@ UNSCALED = {"statistics": "Disabled", "scaling": "None"}
     [
         ({}, {"derived": [{"name": "A", "value": "b"}]}, "already is a column"),
         ({}, {"derived": [{"name": "c", "value": "c"}]}, "no column 'c'"),
+        ({}, {"derived": [{"name": "c", "value": "a > 65", "values": ["Yes", "No"]}]}, "'Yes' must be the second"),
         ({"target": "seen"}, {}, "target must be the name"),
         ({"target": "d"}, {"derived": [{"name": "c", "value": "a"}]}, "target must be the name"),
         ({"target": "c"}, {"derived": [{"name": "c", "value": "a > b"}]}, "follows from the model's inputs"),

@@ -153,6 +153,12 @@ def test_a_doubtful_date_is_refused(cell):
         ("YYYY-DD-MM", ["2020-02-01", "2020-13-01"], "cannot be told from YYYY-MM-DD"),
         (None, ["2020-03-04", "1899-12-30"], "write for an empty one.*table.missing.out"),
         (None, ["1901-01-01", "1900-01-01"], None),
+        (None, ["2020-03-04", "1970-01-01"], "write for an empty one"),
+        (None, ["1950-03-04", "1970-01-01"], None),
+        (None, ["2020-01-01T23:00:00.000Z", "2020-07-01T22:00:00.000Z"], "one day too early"),
+        (None, pd.to_datetime(["2020-01-01 18:30", None], utc=True), "one day too early"),
+        (None, ["2020-01-01T23:00:00Z", "2020-07-01T22:17:00Z"], None),
+        (None, ["2020-01-01T00:00:00+01:00", "2020-07-01T00:00:00+02:00"], None),
     ],
 )
 def test_a_column_of_dates_with_two_readings_is_refused(form, cells, message):
@@ -226,8 +232,27 @@ def test_a_limit_means_the_same_for_float32():
     assert table(federation(table=UNSCALED, where="age <= 0.1").spec, frame).frame.weight.tolist() == [1]
 
 
-def take_part(file, policy=None, person=None, questions=2, **fields):
-    spec = federation(table=UNSCALED | {"person": person}, **fields).spec
+def test_a_limit_of_one_analysis_means_the_same_for_float32(tmp_path):
+    pd.DataFrame({"age": np.float32([0.1, 0.2] * 20), "weight": range(40)}).to_parquet(file := tmp_path / "a.parquet")
+    spec = federation(analyses=[MEAN | {"where": "age <= 0.1"}]).spec
+    census = total([site_of(spec, file)], Census())
+    assert [each.rows for each in CensusOf(spec.analyses, spec.derived_table).excluded(census, *spec.analyses)] == [20]
+
+
+def test_a_criterion_does_not_take_a_value_that_is_not_valid_as_missing(file):
+    fields = {"table": UNSCALED, "derived": [{"name": "it", "value": "log(age - 40)"}]}
+    with pytest.raises(TableError, match=r"log\(age - 40\) is not a finite"):
+        table(federation(where="not missing(it)", **fields).spec, file)
+    assert len(table(federation(where="not missing(it) and age > 40", **fields).spec, file).frame) == 140
+
+
+def test_rounding_does_not_take_a_value_beyond_its_bound():
+    spec = federation(table=UNSCALED, derived=[{"name": "it", "value": "age + weight", "max": "0.3"}]).spec
+    assert table(spec, pd.DataFrame({"age": [0.1], "weight": [0.2]})).frame.it.tolist() == [0.3]
+
+
+def take_part(file, policy=None, person=None, questions=2, min_count=11, **fields):
+    spec = federation(table=UNSCALED | {"person": person, "minCount": min_count}, **fields).spec
     allowed = PolicySpec.model_validate({"analyses": ["Table"], "expressions": True, **(policy or {})})
     gate = Gate(Rules(allowed), row_record=Record(file.parent / "records", "patients"))
     gate.accept(terms := terms_of(spec), Mock())
@@ -291,12 +316,21 @@ def test_arithmetic_is_judged_in_fewer_than_ten_rows(file):
         take_part(file, derived=[{"name": "it", "value": "weight * exp(age - 50)"}])
 
 
-def test_criteria_are_remembered_once_their_rows_were_counted(file):
-    def count(limit, where=None):
-        analysis = {"name": "all", "type": "Table", "where": where}
-        take_part(file, questions=1, derived=[{"name": "it", "value": f"weight > {limit}"}], analyses=[analysis])
+def test_arithmetic_may_not_single_out_fewer_persons_than_a_large_min_count(file):
+    pd.DataFrame({"age": np.repeat([40, 83], [185, 15]), "weight": 60 + np.arange(200) / 7}).to_csv(file, index=False)
+    derived = [{"name": "it", "value": "weight * exp(age - 50)"}]
+    with pytest.raises(PolicyError, match="single out fewer than 20 persons"):
+        take_part(file, min_count=20, derived=derived)
+    take_part(file, derived=derived)
 
-    count(70, "age >= 65")
+
+@pytest.mark.parametrize("first", ["Distinct", "Warn"])
+def test_criteria_are_remembered_once_their_rows_were_counted(file, first):
+    def count(limit, where=None, rule="Distinct"):
+        analysis, derived = {"name": "all", "type": "Table", "where": where}, {"name": "it", "value": f"weight>{limit}"}
+        take_part(file, {"rowSets": rule}, questions=1, derived=[derived], analyses=[analysis])
+
+    count(70, "age >= 65", first)
     count(70.2)  # No sum has used the first limit.
     with pytest.raises(PolicyError, match=r"spec\.rowSets"):
         count(70, "age >= 66")
