@@ -99,10 +99,11 @@ def weaker(old: _Settings, new: _Settings, prefix: str = "") -> Iterator[str]:
     """A phrase for each setting that protects less in `new` than in `old`."""
     for key in dict.fromkeys([*old, *new]):
         path, before, now = prefix + key, old.get(key), new.get(key)
-        if before == now:
+        # A first budget only restricts, whatever it allows.
+        if before == now or (before is None and path == "policy.differentialPrivacy"):
             continue
         if path not in RULES and isinstance(before or now, dict):
-            yield from weaker(before or {}, now or {}, f"{path}.")
+            yield from weaker(before or dict.fromkeys(now or () if key in old else ()), now or {}, f"{path}.")
         elif path not in RULES:
             # A release that adds a setting does not make the site weaker.
             yield from [f"{path} has changed"] if key in old else []
@@ -135,8 +136,13 @@ def record(folder: SiteFolder, site: Site) -> None:
         entries.append(Entry(kind=Event.WEAKENED, key=f"{since} {text}", at=at, dataset=dataset, text=text))
     if entries:
         folder.record(entries=entries)
-    # A data set that was removed is remembered, because it may come back with weaker limits.
-    datasets = stored["datasets"] | now["datasets"]
+    # Data that is no longer served is remembered, because it may come back with weaker limits.
+    replaced = {
+        f"{name} as it was for {_data(earlier)}": earlier
+        for name, earlier in stored["datasets"].items()
+        if _data(earlier) and _data(earlier) != _data(now["datasets"].get(name, earlier))
+    }
+    datasets = stored["datasets"] | replaced | now["datasets"]
     if (stored.get("site"), stored["datasets"]) != (now["site"], datasets):
         write_private(file, json.dumps({"since": at.isoformat(), "site": now["site"], "datasets": datasets}).encode())
 
@@ -159,16 +165,22 @@ def _settings(folder: SiteFolder, site: Site) -> dict[str, Any]:
     return {"site": spec | {"notify": bool(spec["notify"])}, "datasets": datasets}
 
 
+def _data(dataset: _Settings) -> str:
+    """What identifies the data: its path or, if a learner finds it in another way, all parameters."""
+    parameters = dataset["parameters"]
+    return str(parameters.get("data") or (json.dumps(parameters, sort_keys=True) if parameters else ""))
+
+
 def _changes(old: _Settings, new: _Settings) -> Iterator[tuple[str, list[str]]]:
     """Limits belong to the data. A data set that is new, or has other data, is also compared with those that had it."""
     if phrases := list(weaker(old["site"], new["site"])):
         yield "", phrases
     for name, dataset in new["datasets"].items():
-        data, own = dataset["parameters"].get("data"), old["datasets"].get(name)
+        data, own = _data(dataset), old["datasets"].get(name)
         phrases = list(weaker(own, dataset)) if own else []
-        if data and (own is None or own["parameters"].get("data") != data):
+        if data and (own is None or _data(own) != data):
             for other, earlier in old["datasets"].items():
-                if earlier["parameters"].get("data") == data:
+                if _data(earlier) == data:
                     phrases += [f"compared with {other}, {phrase}" for phrase in weaker(earlier, dataset)]
         if phrases:
             yield name, phrases

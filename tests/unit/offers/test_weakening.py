@@ -37,6 +37,7 @@ PAIRS = [
     ({"differentialPrivacy": {"maxEpsilon": "9"}}, {"differentialPrivacy": {"maxEpsilon": "10"}}),
     ({"differentialPrivacy": {"maxEpsilon": "9", "unit": "Person"}}, {"differentialPrivacy": {"maxEpsilon": "9"}}),
     ({"differentialPrivacy": {"maxEpsilon": "9"}}, {}),
+    ({"differentialPrivacy": {"maxEpsilon": "9", "sharedNoise": {}}}, {}),
     *(
         tuple({"differentialPrivacy": {"maxEpsilon": "9", "sharedNoise": each}} for each in (strict, {}))
         for strict in (None, {"minColluders": 2})
@@ -107,6 +108,22 @@ def test_limits_follow_the_data_to_another_name(staged):
     stage.edit(SITE, lambda spec: spec.update(datasets={"other": datasets["values"]}))
     (text,) = recorded(stage)
     assert text.endswith('compared with values, record was "values" and is "other"')
+
+
+def test_a_new_section_without_a_rule_is_reported():
+    assert list(weakening.weaker({"later": None}, {"later": {"allows": 1}})) == ["later.allows has changed"]
+    assert not list(weakening.weaker({}, {"later": {"allows": 1}}))
+
+
+@pytest.mark.parametrize("parameter", ["data", "database"])
+def test_limits_are_remembered_when_a_data_set_gets_other_data(staged, parameter):
+    stage = staged()
+    for data in ("first", "second"):
+        change(stage, parameters={parameter: data}, policy={"minExamples": 5})
+        assert not recorded(stage)
+    stage.edit(SITE, lambda spec: spec["datasets"].update(other={"parameters": {parameter: "first"}}))
+    (text,) = recorded(stage)
+    assert text.endswith("policy.minExamples was 5 and is 0")
 
 
 def test_no_learner_gets_weaker_limits_before_they_are_recorded(staged):
