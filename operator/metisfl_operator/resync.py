@@ -64,8 +64,8 @@ def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
     quiet = not is_ours(dict(manifest)) or any(
         (c.type in ended and c.status == ConditionStatus.TRUE) or c.reason == Reason.INVALID_SPEC for c in current
     )
-    # The end of a group's pods causes no event for its parent, whose quota others may be waiting for.
-    quiet = quiet and all(c.reason != Reason.RELEASING_QUOTA for c in current)
+    # Neither a preemption nor the end of a group's pods causes an event, and others may be waiting for the quota.
+    quiet = quiet and all(c.reason not in (Reason.ADMITTED, Reason.RELEASING_QUOTA) for c in current)
     queued = (
         c.reason for c in status.conditions if c.type == ConditionType.QUEUED and c.status == ConditionStatus.TRUE
     )

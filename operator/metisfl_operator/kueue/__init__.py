@@ -7,6 +7,8 @@ needs no webhook, and never writes to the user's spec.
 - `workload`: the Workload, and what its status means.
 - `placement`: puts the nodes of the assigned flavours into StatefulSets, and passes them on to groups.
 - `admission`: the step of a pass that reads and writes the Workload, and decides whether pods may run.
+- `blocked`: takes the place of that step while the spec cannot be applied.
+- `stopping`: stops pods, and confirms that they are gone.
 
 One rule keeps pods within their quota: a Workload is released, finished, replaced or deleted only after the API server
 has confirmed that the pods are gone and that nothing is about to create them.

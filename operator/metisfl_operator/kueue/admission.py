@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import cached_property
 
 from metisfl.federation.names import LABEL_QUEUE
-from metisfl.spec import KIND
 from metisfl.spec.status import ConditionType
 from metisfl_operator import names
 from metisfl_operator.kube import Kube, KubeError
 from metisfl_operator.kueue import workload as workloads
-from metisfl_operator.kueue.placement import LABEL_QUOTA, ConflictError, Placement, combined
+from metisfl_operator.kueue.placement import ConflictError, Placement, combined
+from metisfl_operator.kueue.stopping import has_stopped
 from metisfl_operator.kueue.workload import KUEUE, MAX_POD_SETS, WORKLOAD, Workload
 from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.conditions import find
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed, read_status
 from metisfl_operator.reconcile.problem import Judgement, Problem
@@ -24,8 +26,7 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 
 LABEL_PRIORITY = f"{KUEUE}/priority-class"
 
-_LOST_AFTER = timedelta(seconds=60)
-"""A pod that exists for this long after its grace period no longer counts, as its node may never report again."""
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -64,12 +65,13 @@ class Gate:
             return Admission(placement=Placement.of(self.manifest))
         stored = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
         if not self._queue:
-            if stored is not None and self._workload is not None:
+            was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
+            if was_queued and self._workload is not None:
                 self.kube.delete(self._workload.manifest)
             return Admission()
         if not self.kube.serves(WORKLOAD):
             return self._ignored("this cluster does not have Kueue 0.15 or later")
-        if stored is None and stage.learners_run and self._has_started and not continuing:
+        if stored is None and stage.learners_run and self._has_started and not continuing and not self._workload:
             return self._ignored("the federation was already running; suspend and resume it to put it into the queue")
         placement = stored or Placement()
         try:
@@ -135,19 +137,7 @@ class Gate:
             raise _UnusableError(f"Workload {wanted['metadata']['name']} cannot be created: {why}") from error
 
     def _has_stopped(self, *, only_learners: bool = False) -> bool:
-        """Asks the API server, in the order in which objects create each other, because the cache may lag."""
-        selector = f"{LABEL_QUOTA}={self.owner.name}"
-        for group in () if only_learners else self.kube.search(KIND, self.owner.namespace, selector):
-            seen = (c.observed_generation for c in read_status(group).conditions if c.type == ConditionType.PROGRESSING)
-            if not group["spec"].get("suspend") or next(seen, 0) < group["metadata"]["generation"]:
-                return False
-        selector += f",{names.LABEL_COMPONENT}={names.LEARNER}" if only_learners else ""
-        for each in self.kube.search("StatefulSet", self.owner.namespace, selector):
-            if each["spec"]["replicas"] or each["status"].get("observedGeneration", 0) < each["metadata"]["generation"]:
-                return False
-        found = self.kube.search("Pod", self.owner.namespace, selector)
-        ends = [pod["metadata"].get("deletionTimestamp") for pod in found]
-        return all(end and self.now > datetime.fromisoformat(end) + _LOST_AFTER for end in ends)
+        return has_stopped(self.kube, self.owner, self.now, only_learners=only_learners)
 
     def _placement(self, workload: Workload, pod_sets: list[Manifest]) -> Placement:
         assigned = {each["name"]: each for each in workload.status["admission"]["podSetAssignments"]}
@@ -199,12 +189,14 @@ class Gate:
 
     @staticmethod
     def _write(call: Callable[[Manifest], Manifest], patch: Manifest | None) -> None:
-        """If the Workload has just changed, the next pass writes again."""
+        """If the Workload has just changed, or Kueue's webhook is down, the next pass writes again."""
         try:
             if patch is not None:
                 call(patch)
         except KubeError as error:
-            if error.code not in (404, 409):
+            if error.code == 500:
+                _log.warning("a Workload was not updated: %s", error)
+            elif error.code not in (404, 409):
                 raise
 
     def _ignored(self, why: str) -> Admission:

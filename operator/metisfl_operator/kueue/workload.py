@@ -69,8 +69,12 @@ class Workload:
         return self.holds("QuotaReserved") and not self.holds("Finished")
 
     @property
+    def is_active(self) -> bool:
+        return bool(self.spec.get("active", True))
+
+    @property
     def is_admitted(self) -> bool:
-        is_stopped = self.holds("Evicted") or not self.spec.get("active", True)
+        is_stopped = self.holds("Evicted") or not self.is_active
         return self.has_quota and self.holds("Admitted") and bool(self.status.get("admission")) and not is_stopped
 
     @property
@@ -92,7 +96,7 @@ class Workload:
 
     def why_waiting(self) -> tuple[str, str]:
         """Kueue's reason and message."""
-        if not self.spec.get("active", True):
+        if not self.is_active:
             cause = self.condition("Evicted").get("message") or "spec.active is false"
             return "Deactivated", f"{cause}; delete Workload {self.manifest['metadata']['name']} to queue again"
         evicted = self.condition("Evicted") if self.holds("Evicted") else {}

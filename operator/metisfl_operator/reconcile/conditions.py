@@ -45,12 +45,12 @@ def conditions(situation: Situation) -> list[Condition]:
 
 
 def blocked(
-    generation: int, reason: Reason, problems: Iterable[str], previous: FederationStatus, now: datetime
+    generation: int, progressing: Judgement, queued: Judgement | None, previous: FederationStatus, now: datetime
 ) -> list[Condition]:
-    """The previous conditions, except that Progressing explains why the spec is not applied."""
-    progressing = Judgement(False, reason, "; ".join(problems))
-    kept = [c for c in previous.conditions if c.type != ConditionType.PROGRESSING]
-    return [*kept, _dated(ConditionType.PROGRESSING, progressing, generation, previous, now)]
+    """The previous conditions, except for Queued, and for Progressing, which explains why the spec is not applied."""
+    judged = {**({ConditionType.QUEUED: queued} if queued else {}), ConditionType.PROGRESSING: progressing}
+    kept = [c for c in previous.conditions if c.type not in judged]
+    return [*kept, *(_dated(kind, judgement, generation, previous, now) for kind, judgement in judged.items())]
 
 
 def dated(kind: ConditionType, judgement: Judgement, situation: Situation) -> Condition:

@@ -96,7 +96,9 @@ def desired(
         if not blocked_by_claims(claims, observed):
             manifests.append(learner_set(owner, federation, group, settings, 0 if rollout.held else awaited, edition))
     for below in group_federations(owner, federation, plan, edition):
-        manifests.append({**below, "spec": {**below["spec"], "suspend": True}} if stage.suspends_groups else below)
+        # In a queue also if it is false, because `stopping.stop` may have set it outside of an apply.
+        suspend = stage.suspends_groups or below["spec"].get("suspend", False)
+        manifests.append({**below, "spec": {**below["spec"], "suspend": suspend}} if suspend or placement else below)
     if placement is not None:
         manifests = [placement.applied_to(manifest) for manifest in manifests]
     class_conflicts = [problem for manifest in manifests if (problem := class_conflict(manifest, observed))]

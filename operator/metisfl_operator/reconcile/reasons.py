@@ -35,7 +35,7 @@ class Reason(StrEnum):
     REQUEUING = "Requeuing"
     """The pods or the queue have changed, or the Workload was deleted. The pods stop, and then queue again."""
     RELEASING_QUOTA = "ReleasingQuota"
-    """The federation is suspended or has ended, and holds its quota until its pods are gone."""
+    """The federation is suspended, has ended or cannot be applied, and holds its quota until its pods are gone."""
     NO_QUOTA_NEEDED = "NoQuotaNeeded"
     """The federation is suspended or has ended, and holds no quota."""
     QUEUE_UNUSABLE = "QueueUnusable"

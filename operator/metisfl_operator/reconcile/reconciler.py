@@ -17,7 +17,9 @@ from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
 from metisfl_operator.controller_api import ControllerApi
 from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.kueue import stopping
 from metisfl_operator.kueue.admission import Admission, Gate
+from metisfl_operator.kueue.blocked import while_blocked
 from metisfl_operator.kueue.pod_sets import pod_sets
 from metisfl_operator.reconcile import start_deadline
 from metisfl_operator.reconcile.adoption import adopt
@@ -43,7 +45,7 @@ from metisfl_operator.reconcile.model_key import model_key_problem
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, observe, read_status
 from metisfl_operator.reconcile.ownership import take_over, with_identity
-from metisfl_operator.reconcile.problem import Problem
+from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.situation import Situation
@@ -164,6 +166,8 @@ class Reconciler:
             plan = plan_for(federation, observed, owner)
         except PlanError as error:
             refused.append(Problem(Reason.PLAN_UNREADABLE, f"PersistentVolumeClaim of {owner.name}", str(error)))
+            queued = while_blocked(self.kube, owner, manifest, refused[-1].reason, refused[-1].message, self.now())
+            admission = Admission(queued)
         else:
             needs = partial(pod_sets, owner, federation, self.settings, plan, pods.edition)
             ending = Ending.of(observed.document, previous)
@@ -178,6 +182,9 @@ class Reconciler:
                 refused.append(problem)
             else:
                 refused += [*self._apply(owner, federation, observed, wanted.manifests), *wanted.class_conflicts]
+            if refused and admission.placement and not stage.learners_run:
+                # The StatefulSets may not have been applied, and others wait for the quota.
+                stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
         situation = Situation(
             owner,
             federation,
@@ -233,7 +240,9 @@ class Reconciler:
 
     def _report_blocked(self, owner: Owner, manifest: Manifest, reason: Reason, problems: Iterable[str]) -> None:
         generation, previous = manifest["metadata"].get("generation", 0), read_status(manifest)
-        conditions = blocked(generation, reason, problems, previous, self.now())
+        message = "; ".join(problems)
+        queued = while_blocked(self.kube, owner, manifest, reason, message, self.now())
+        conditions = blocked(generation, Judgement(False, reason, message), queued, previous, self.now())
         self._report(owner, previous, previous.model_copy(update={"conditions": conditions}))
 
     def _report(self, owner: Owner, previous: FederationStatus, status: FederationStatus) -> None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
 from metisfl.api import FederationState
+from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.conftest import CRDS
 from tests.integration.operator.world import PODS, World
 from tests.waiting import eventually
@@ -82,7 +84,8 @@ class Queue:
             self.world.reconciler = replace(self.world.reconciler)
         self.world.later()
         for name in self.space.names("federations"):
-            self.world.reconciler.reconcile(self.space.name, name)
+            with suppress(InvalidFederationError):
+                self.world.reconciler.reconcile(self.space.name, name)
 
     def until(self, condition: Any, what: str) -> None:
         eventually(lambda: self.reconcile() or condition(), what, state=lambda: str(self.world.status()))

@@ -6,6 +6,10 @@ import pytest
 
 from metisfl.api import FederationState
 from metisfl.cluster.formatting import details, state
+from metisfl_operator.kube import KubeClient, KubeError
+from metisfl_operator.reconcile import reconciler
+from metisfl_operator.reconcile.certificates import CertificatesError
+from metisfl_operator.reconcile.reasons import Reason
 from tests.integration.operator import kueue
 from tests.integration.operator.conftest import CRDS
 from tests.integration.operator.kueue import PRIORITY, QUEUE, TOLERATION, Queue, has_quota
@@ -51,7 +55,9 @@ def nodes(queue, pod):
 
 
 class TestWithKueue:
-    @pytest.mark.parametrize("queue", [False, True], ids=["one operator", "restarts"], indirect=True)
+    @pytest.mark.parametrize(
+        "queue", [pytest.param(False, marks=pytest.mark.slow), True], ids=["one operator", "restarts"], indirect=True
+    )
     def test_admission_and_preemption(self, queue, world):
         site = {"name": "site", "external": True, "maxLearners": 3}
         queue.federate(learnerGroups=[*FEDERATION["spec"]["learnerGroups"], site])
@@ -100,6 +106,7 @@ class TestWithKueue:
         assert world.condition("Progressing")[:2] == ("False", "Queued")
         queue.run()
 
+    @pytest.mark.slow
     def test_only_edits_that_need_other_quota_queue_again(self, queue, world):
         queue.start(learner={**FEDERATION["spec"]["learner"], "partitions": 4})
         first = queue.workload["metadata"]["uid"]
@@ -119,7 +126,13 @@ class TestWithKueue:
         ("ending", "reason", "finished", "edit"),
         [
             (FederationState.FAILED, "LearnersFailed", "Failed", {"retryRequestedAt": "1"}),
-            (FederationState.COMPLETE, "MaxRoundsReached", "Succeeded", {"termination": {"maxRounds": 9}}),
+            pytest.param(
+                FederationState.COMPLETE,
+                "MaxRoundsReached",
+                "Succeeded",
+                {"termination": {"maxRounds": 9}},
+                marks=pytest.mark.slow,
+            ),
         ],
     )
     def test_the_end_frees_the_quota_and_continuing_needs_it_again(self, queue, world, ending, reason, finished, edit):
@@ -135,6 +148,55 @@ class TestWithKueue:
         queue.run()
         assert world.condition("Progressing")[:2] == ("True", "Training")
 
+    def test_an_invalid_spec_keeps_its_quota_only_until_it_is_preempted(self, queue, world):
+        queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 1}}])
+        queue.until(lambda: len(queue.space.names("statefulsets")) == 3, "the group exists")
+        queue.admit()
+        queue.until(lambda: len(queue.space.names("pods")) == 3, "the pods start")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(reconciler, "cluster_problems", lambda each: [] if each.spec.parent else ["a mistake"])
+            queue.reconcile()
+            assert world.condition("Queued")[:2] == ("False", "Admitted")
+            assert set(world.replicas().values()) == {1}
+            queue.says(Evicted=("True", "Preempted"))
+            queue.until(lambda: not queue.workloads(), "the quota is freed")
+            assert world.condition("Queued")[:2] == ("True", "InvalidSpec")
+        queue.until(queue.workloads, "a new Workload")
+        queue.admit()
+        queue.until(lambda: len(queue.space.names("pods")) == 3, "the pods start again")
+
+    def test_an_invalid_spec_leaves_the_queue(self, queue, monkeypatch):
+        queue.federate()
+        queue.reconcile()
+        monkeypatch.setattr(reconciler, "cluster_problems", lambda _: ["a mistake"])
+        queue.until(lambda: not queue.workloads(), "the Workload is deleted")
+
+    def test_pods_stop_although_their_objects_cannot_be_applied(self, queue, world, monkeypatch):
+        def refuse(*_):
+            raise CertificatesError(Reason.APPLY_REJECTED, "tls", "is missing")
+
+        queue.start()
+        # Without its stored placement, the federation must not count as one that ran before the queue.
+        queue.space.delete("configmaps", "demo-controller")
+        monkeypatch.setattr(reconciler, "provided_secrets", refuse)
+        queue.says(Evicted=("True", "Preempted"))
+        queue.end_pods()
+        queue.until(lambda: not has_quota(queue.workload), "the quota is released")
+        queue.label(QUEUE, None)
+        queue.until(lambda: not queue.workloads(), "the Workload is deleted")
+
+    def test_pods_start_while_the_webhook_of_kueue_is_down(self, queue, world, monkeypatch):
+        def refuse(kube, manifest):
+            if manifest["kind"] == "Workload":
+                raise KubeError(500, "failed calling webhook")
+            return merge_status(kube, manifest)
+
+        merge_status = KubeClient.merge_status
+        monkeypatch.setattr(KubeClient, "merge_status", refuse)
+        queue.start()
+        assert world.condition("Progressing")[:2] == ("True", "Training")
+
+    @pytest.mark.slow
     def test_pods_stop_without_an_active_workload(self, queue, world):
         queue.start()
         queue.patch({"spec": {"active": False}})
@@ -158,6 +220,7 @@ class TestWithKueue:
         queue.space.delete("federations", "demo")
         eventually(lambda: not queue.workloads(), "the Workload is deleted", 120)
 
+    @pytest.mark.slow
     def test_groups_behind_aggregators_count_and_wait_with_their_parent(self, queue, world):
         queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 2, "levels": [2]}}])
         queue.until(lambda: len(queue.space.names("statefulsets")) == 6, "the groups exist")
@@ -216,6 +279,7 @@ class TestWithKueue:
         assert world.condition("Queued")[:2] == ("True", "InitialModelUnavailable")
         assert set(world.replicas().values()) == {0}
 
+    @pytest.mark.slow
     def test_a_federation_that_already_runs_is_not_interrupted(self, installed, world):
         world.start()
         before, queue = world.written_by_the_operator(), Queue(world)
@@ -231,6 +295,7 @@ class TestWithKueue:
         queue.label(QUEUE, None)
         queue.until(lambda: not queue.workloads() and len(world.space.names("pods")) == 4, "it runs without a queue")
 
+    @pytest.mark.slow
     def test_the_deployed_operator_follows_kueue_and_leaves_other_federations_alone(self, queue, operator):
         space = queue.space
         foreign = {"metadata": {"name": "foreign"}, "spec": {**FEDERATION["spec"], "managedBy": "example.org/other"}}
