@@ -16,10 +16,12 @@ from metisfl_controller.conductor.summation.clear import ClearSummation
 from metisfl_controller.conductor.summation.interface import Summation
 from metisfl_controller.conductor.summation.masked import MaskedSummation
 from metisfl_controller.conductor.summation.noisy import NoisySummation
+from metisfl_controller.conductor.summation.restarted import RestartedSummation
 from metisfl_controller.conductor.summation.swarm import SwarmSummation
 from metisfl_controller.conductor.versions import Versions
 from metisfl_controller.rounds.training.masked.training import MaskedTraining
 from metisfl_controller.rounds.training.swarm.training import SwarmTraining
+from metisfl_controller.rounds.training.synchronous.restarted import RestartedTraining
 from metisfl_controller.rounds.training.synchronous.sampled import SampledTraining
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 
@@ -34,5 +36,7 @@ def training_and_summation(
         Scheme.CKKS: (RoundTraining, CkksSummation),
         Noise.CONTROLLER: (SampledTraining, lambda: NoisySummation(privacy)),
     }
+    if spec.noise.facts.shared:  # Only simulations share the noise without masks.
+        table[Scheme.CLEAR] = RestartedTraining, lambda: RestartedSummation(versions)
     training, summation = table.get(spec.noise) or table[spec.scheme]
     return training, summation()

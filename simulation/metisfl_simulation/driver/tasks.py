@@ -84,6 +84,11 @@ class Work:
     def trains(self) -> bool:
         return self.task.kind == pb.TASK_KIND_TRAIN
 
+    def can_continue_as(self, task: pb.Task, now: float) -> bool:
+        """As at a site, a share of the noise belongs to one step, and to the sum for which its upload has begun."""
+        is_same_step = self.task.privacy.shared == task.privacy.shared
+        return task.continues == self.task.task_id and is_same_step and now < self.trained_at
+
 
 @dataclass(eq=False, slots=True)
 class Step:
@@ -148,7 +153,11 @@ class Tasks:
         self._has_warned = False
 
     async def start(self, session: Session, task: pb.Task) -> None:
-        """The client's data must have been measured. A task that it is working on is replaced."""
+        """The client's data must have been measured. A task that it is working on is replaced, unless the new one
+        continues it."""
+        if (running := session.work) is not None and running.can_continue_as(task, self._clock.now):
+            running.task.task_id = task.task_id
+            return
         self.abort(session)
         version, trains, down = None, task.kind == pb.TASK_KIND_TRAIN, self._traffic.down
         if trains and (held := self._link.held_bytes(task.model_version, session.held)) is not None:

@@ -123,6 +123,26 @@ def test_clients_share_the_noise_as_in_a_run(tmp_path: Path, codec: str) -> None
     assert spent(tmp_path / "out") == pytest.approx(epsilon_of(divergences(1, 2, 4), DELTA))
 
 
+def test_a_second_attempt_with_shared_noise_is_a_new_sum_for_which_fast_clients_pay_again(tmp_path: Path) -> None:
+    noise = {"epsilon": "50", "noiseMultiplier": "2", "clipNorm": "0.5", "sharedNoise": {}}
+    project = Project.create(
+        tmp_path,
+        {"groups": [{"name": "a", "clients": 3, "batchSeconds": 1}, {"name": "b", "clients": 1, "batchSeconds": 150}]},
+        learnerGroups=[{"name": "a", "replicas": 3}, {"name": "b", "replicas": 1}],
+        learner=STILL,
+        privacy={"secureAggregation": {"minContributors": 4}, "differentialPrivacy": noise},
+        training={"steps": 1, "batchSize": 100_000, "learningRate": "1"},
+        protocol={"synchronous": {"roundDeadlineSeconds": 100}},
+        termination={"maxRounds": 2},
+    )
+    found = project.simulate("out")["simulation"]
+    assert found["usedTasks"] == 2 * 4
+    [(examples,)] = project.query("out", "SELECT sum(examples) / 2 FROM participants")
+    w = load_file(tmp_path / "out" / "model.safetensors")["w"]
+    assert w[1:].std() == pytest.approx(np.sqrt(2 * 4 / 3) * 2 * 0.5 / examples, rel=0.015)
+    assert spent(tmp_path / "out") == pytest.approx(epsilon_of(divergences(1, 2, 2 * 2), DELTA))
+
+
 @pytest.mark.parametrize("options", [[], ["--no-training"]])
 def test_masks_keep_their_fewest_contributors_and_upload_sixteen_bits(tmp_path: Path, options: list[str]) -> None:
     project = Project.create(

@@ -1,0 +1,32 @@
+"""Rounds with shared noise in simulations, which leave out the masks."""
+
+from __future__ import annotations
+
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.bookkeeping.learners import by_number
+from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Standing
+from metisfl_controller.rounds.training.synchronous.training import RoundTraining
+from metisfl_controller.rounds.values.tasks import Kind
+
+
+class RestartedTraining(RoundTraining):
+    """As in `MaskedTraining`, each attempt is a new sum with new tasks. So all its shares belong to one step, and those
+    who have delivered pay again."""
+
+    def _ask_again(self, open_round: OpenRound, now: float) -> None:
+        ready = self._learners.ready
+        added = self._next_attempt(
+            open_round, [name for name in open_round.having(Standing.DONE) if name in ready], now
+        )
+        if open_round.evaluation is not None and open_round.evaluation.settled:
+            open_round.evaluation = None
+        self._emit(m.BeginRound(open_round.number))
+        for learner in by_number({*open_round.having(Standing.DONE, Standing.PENDING, Standing.LOST), *added}):
+            earlier = str(open_round.participants[learner].task) if learner in open_round.participants else ""
+            task = self._learners.task(Kind.TRAIN, open_round.base_version, learner, open_round.attempt)
+            open_round.assign(task)
+            if learner in ready:
+                self._learners.selector.took_part(learner, open_round.number)
+                self._dispatch(open_round, task, continues=earlier)
+            else:
+                self.lost(learner)
