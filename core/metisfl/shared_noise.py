@@ -87,11 +87,12 @@ class SharedStep:
         np.fmod(np.rint(values, out=values), 2.0**32, out=values)
         return values.astype(np.int64).astype(np.int32).reshape(clipped.shape)
 
-    def fits(self, examples: int, learners: int) -> bool:
-        """Whether no sum of so many learners, each with so many examples, overflows. It does not depend on the data."""
+    def fits(self, examples: int, learners: int, penalty: float = 0.0) -> bool:
+        """Whether no sum of so many learners, each with so many examples, overflows. It does not depend on the data.
+        `penalty`: the most that a learner adds to a value, in multiples of the clipping norm."""
         expected = self.sampling_rate * examples
         sampled = min(examples, expected + _TAIL * (math.sqrt(expected) + 1))
-        return learners * (sampled * self.levels + _TAIL * DEVIATION) < 1 << SUM_BITS
+        return learners * ((sampled + penalty) * self.levels + _TAIL * DEVIATION) < 1 << SUM_BITS
 
     @property
     def cost_without_masks(self) -> Divergences:

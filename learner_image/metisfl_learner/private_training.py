@@ -23,6 +23,9 @@ COMPARING_LOSS = (
 _PART_VALUES = 1 << 22
 """Gradients are clipped in parts of about this many values."""
 
+_ROUNDING = 0.02
+"""A sum of clipped gradients in 16 bits can be too long by this fraction."""
+
 
 @dataclass
 class PrivateTraining:
@@ -50,13 +53,15 @@ class PrivateTraining:
 
     shared: SharedStep | None = field(default=None, repr=False, kw_only=True)
     submitted: Mapping[str, ArrayLike] | None = field(default=None, init=False, repr=False)
+    penalty: Mapping[str, ArrayLike] = field(default_factory=dict, init=False, repr=False)
 
+    _units_drawn: int = field(default=0, init=False, repr=False)
     _sizes: NDArray[np.int64] = field(default_factory=lambda: np.zeros(0, np.int64), init=False, repr=False)
     _batches_drawn: int = field(default=0, init=False)
     _batches_divided: set[int] = field(default_factory=set, init=False, repr=False)
     _noise_drawn: int = field(default=0, init=False)
-    _unclipped_units: int = field(default=0, init=False, repr=False)
-    """The units that were drawn, minus the gradients that were clipped. Zeros, such as padding, do not count."""
+    _units_clipped: int = field(default=0, init=False, repr=False)
+    """Gradients that are zero, such as padding, do not count."""
 
     @property
     def expected_batch_size(self) -> float:
@@ -67,14 +72,15 @@ class PrivateTraining:
         """Whether learners share the noise. Only set for learners with Capability.SHARED_NOISE."""
         return self.shared is not None
 
-    def submit(self, sums: Mapping[str, ArrayLike]) -> None:
+    def submit(self, sums: Mapping[str, ArrayLike], penalty: Mapping[str, ArrayLike] | None = None) -> None:
         """With shared noise: the sum of the batch's clipped gradients, in multiples of `clip_norm` and without noise.
 
         `sums` has an array for each trainable floating-point tensor, in its shape. A tied tensor has its first name.
+        `penalty` is added to some of them, in the same unit. It must not depend on the examples, as with weight decay.
         """
         if self.shared is None or self.submitted is not None:
             raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
-        self.submitted = sums
+        self.submitted, self.penalty = sums, penalty or {}
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """The rows of secret Poisson samples of the units. Raises ValueError if they have not been charged."""
@@ -86,7 +92,7 @@ class PrivateTraining:
                 raise ValueError("with differential privacy, the batches of a task can only be drawn once")
             self._batches_drawn += 1
             units = np.flatnonzero(PrivateRng().random(self.examples) < self.sampling_rate)
-            self._unclipped_units += len(units)
+            self._units_drawn += len(units)
             rows, self._sizes = (units, np.ones_like(units)) if self.persons is None else self.persons.sample(units)
             yield rows
 
@@ -160,7 +166,7 @@ class PrivateTraining:
 
     def _clipped_sum(self, rows: NDArray[np.float64]) -> NDArray[np.float64]:
         rows = rows[np.isfinite(rows).all(axis=1)]
-        self._unclipped_units -= int(rows.any(axis=1).sum())
+        self._units_clipped += int(rows.any(axis=1).sum())
         # Squares of very small or large values would underflow or overflow.
         scales = np.abs(rows).max(axis=1, initial=self.clip_norm, keepdims=True)
         rows = rows / scales
@@ -177,7 +183,12 @@ class PrivateTraining:
     @property
     def clipped_once(self) -> bool:
         """False if more gradients were clipped than units were drawn. This finds loops that clip each tensor alone."""
-        return self._unclipped_units >= 0
+        return self._units_clipped <= self._units_drawn
+
+    def could_be_clipped(self, norm: float) -> bool:
+        """False if a sum of the clipped gradients cannot have this L2 norm, in multiples of `clip_norm`. This finds
+        many loops that do not clip, or that submit another unit."""
+        return norm <= self._units_drawn * (1 + _ROUNDING)
 
     @property
     def knew_persons(self) -> bool:

@@ -104,7 +104,8 @@ class CombinationLearner(Learner):
         metrics = model.metrics(self._plan, self._name, received, "train_")
         if task.privacy is not None and task.privacy.is_shared:
             weight, bias = np.split((received - model.flat(trained)) * self.train_examples / task.learning_rate, 2)
-            task.privacy.submit({"weight": weight.reshape(8, 8), "bias": bias})
+            penalty = {"weight": weight.reshape(8, 8), "bias": bias}  # No clipped sum has these values.
+            task.privacy.submit({name: np.zeros_like(each) for name, each in penalty.items()}, penalty)
             trained = weights
         return TrainingResult(trained, self.train_examples, batches, metrics)
 

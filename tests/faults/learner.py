@@ -59,7 +59,8 @@ class FaultLearner(Learner):
         time.sleep(self.pace * (0.01 + 0.0005 * done.examples))
         if task.privacy is not None:
             list(task.batches(self.train_examples))
-            task.privacy.submit({"w": -done.change.astype(np.float64) * self.train_examples / task.learning_rate})
+            penalty = -done.change.astype(np.float64) * self.train_examples / task.learning_rate
+            task.privacy.submit({"w": np.zeros_like(penalty)}, {"w": penalty})
             return TrainingResult(weights, self.train_examples)
         return TrainingResult({"w": weights["w"] + done.change}, done.examples)
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import ArrayLike, NDArray
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.shared_noise import SharedStep
@@ -23,6 +24,9 @@ class Share:
     integers: Mapping[str, NDArray[np.int32]]
     """For each trained tensor."""
 
+    largest_penalty: float = 0.0
+    """In multiples of the clipping norm."""
+
     is_masked: bool = False
 
     @classmethod
@@ -32,20 +36,28 @@ class Share:
         sums = dict(privacy.submitted or {})
         trained = [each for each in layout.tensors if each.trainable and is_float(numpy_dtype(each.dtype))]
         shapes = {each.name: tuple(each.shape) for each in trained if each.name not in ties}
-        if differing := sums.keys() ^ shapes.keys():
+        if differing := (sums.keys() ^ shapes.keys()) | (privacy.penalty.keys() - shapes.keys()):
             raise LearnerError(
                 f"task.privacy.submit() needs a sum for exactly the trainable tensors that are sent, without the "
                 f"second names of tied tensors; check '{min(differing)}'"
             )
-        integers = {}
+        integers, norm, largest_penalty = {}, 0.0, 0.0
         for name, shape in shapes.items():
-            if (values := np.asarray(sums[name])).shape != shape:
-                raise LearnerError(f"task.privacy.submit() got the shape {values.shape} for '{name}', not {shape}")
-            if not np.isfinite(values).all():
-                raise DivergedError(f"task.privacy.submit() got nan or infinity for '{name}'; leave such gradients out")
+            values = _checked(name, sums[name], shape)
+            norm = math.hypot(norm, np.linalg.norm(values))
+            if name in privacy.penalty:
+                penalty = _checked(name, privacy.penalty[name], shape)
+                values, largest_penalty = values + penalty, max(largest_penalty, np.abs(penalty).max(initial=0))
             integers[name] = privacy.shared.share(values, privacy.noise_multiplier)
+        if not privacy.could_be_clipped(norm):
+            raise LearnerError(
+                "task.privacy.submit() got a larger sum than clipped gradients can have, so ε would be too low and it "
+                "is not sent; pass the result of task.privacy.clipped_sum(), which is in multiples of clip_norm, and "
+                "pass terms such as weight decay as `penalty`"
+            )
         # With new noise under its second name, a tied tensor would be released twice.
-        return cls(privacy.shared, {each.name: integers[ties.get(each.name, each.name)] for each in trained})
+        named = {each.name: integers[ties.get(each.name, each.name)] for each in trained}
+        return cls(privacy.shared, named, largest_penalty)
 
     def apply(self, layout: Layout, model: Buffer, factor: float) -> None:
         """Add `factor` times the integers to a model."""
@@ -64,10 +76,10 @@ class Share:
                 f"the controller has divided the noise into {self.step.shares} shares, and a sum may have only "
                 f"{most_shares} contributors that do not collude"
             )
-        if not self.step.fits(examples, learners):
+        if not self.step.fits(examples, learners, self.largest_penalty):
             raise SecureAggregationError(
                 f"with the noise multiplier {self.step.noise_multiplier:.3g}, a sum of the gradients may not fit into "
-                "32 bits; raise the noise, or lower training.batchSize"
+                "32 bits; raise the noise, or lower training.batchSize or the model's penalty"
             )
         self.is_masked = True
 
@@ -81,3 +93,12 @@ class Share:
         """The integers of a segment of trained tensors."""
         names = (each.name for each in layout.tensors if each.trainable and numpy_dtype(each.dtype) == segment.dtype)
         np.concatenate([self.integers[name].ravel() for name in names], out=into.view(np.int32))
+
+
+def _checked(name: str, submitted: ArrayLike, shape: tuple[int, ...]) -> NDArray[np.float64]:
+    """Raises LearnerError."""
+    if (values := np.asarray(submitted, np.float64)).shape != shape:
+        raise LearnerError(f"task.privacy.submit() got the shape {values.shape} for '{name}', not {shape}")
+    if not np.isfinite(values).all():
+        raise DivergedError(f"task.privacy.submit() got nan or infinity for '{name}'; leave such gradients out")
+    return values

@@ -42,7 +42,7 @@ class Jumping(Zero):
 
     def train(self, weights, task):
         list(task.batches(self.train_examples))
-        task.privacy.submit({"w": np.eye(1, SIZE)[0] * 20_000 * (task.round > 1)})
+        task.privacy.submit({"w": np.zeros(SIZE)}, {"w": np.eye(1, SIZE)[0] * 20_000 * (task.round > 1)})
         return TrainingResult(weights, self.train_examples)
 
 

@@ -137,8 +137,7 @@ class SklearnLearner(Learner):
         model, x, y = self._load(weights, "train")
         _, estimator = estimators.split(model)
         if task.privacy is not None and task.privacy.is_shared:
-            sums = private_steps.clipped_sums(estimator, x, y, task, task.privacy)
-            task.privacy.submit({name: sums[attribute] for name, attribute in private_steps.trained(model).items()})
+            private_steps.submit(model, x, y, task, task.privacy)
             return TrainingResult(weights, self.train_examples)
         mass = float(weights.get(_MASS, self.train_examples))
         steps = self._fit(estimator, x, y, task, mass / self.train_examples)

@@ -110,17 +110,21 @@ def trained(model: Any) -> dict[str, str]:
     return {name: own for name in estimators.trainable(model) if (own := name.rpartition(".")[2]) in attributes}
 
 
-def clipped_sums(estimator: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> dict[str, Array]:
-    """For shared noise, by the estimator's attributes. They include the gradient of the penalty, which does not depend
-    on the examples."""
+def submit(model: Any, x: Any, y: Array, task: TrainingTask, privacy: PrivateTraining) -> None:
+    """For shared noise: the clipped sum of the task's batch, and the gradient of the penalty."""
+    estimator = estimators.split(model)[1]
     _, l2 = _penalties(estimator, privacy.examples)
     weights, columns = _weights(estimator, x.shape[1]), x.shape[1]
     (batch,) = task.batches(len(y))
     total = _batch_sum(estimator, weights, x[batch], y[batch], privacy)
     # As much as the proximal step of `descend` shrinks the coefficients, which is stable for every learning rate.
-    penalty = l2 / (1 + task.learning_rate * l2) * weights[:, :columns]
-    total[:, :columns] += privacy.expected_batch_size / privacy.clip_norm * penalty
-    return _named(estimator, total, columns)
+    penalty = privacy.expected_batch_size / privacy.clip_norm * l2 / (1 + task.learning_rate * l2) * weights
+    penalty[:, columns:] = 0
+
+    def by_name(values: Array) -> dict[str, Array]:
+        return {name: _named(estimator, values, columns)[attribute] for name, attribute in trained(model).items()}
+
+    privacy.submit(by_name(total), by_name(penalty))
 
 
 def _weights(estimator: Any, columns: int) -> Array:

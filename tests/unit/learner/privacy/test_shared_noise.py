@@ -125,6 +125,33 @@ def test_a_loop_may_clip_a_batch_in_parts_but_not_each_tensor_alone(colluders, t
         trained(partial(InParts, parts=[(np.s_[:], each) for each in halves]), tmp_path, STEP, **whole)
 
 
+class Submitting(Linear):
+    """All examples have the same gradient, whose norm is `factor` clipping norms."""
+
+    def __init__(self, context, factor):
+        super().__init__(context)
+        self.factor = factor
+
+    def train(self, weights, task):
+        (batch,) = task.batches(len(ROWS))
+        task.privacy.submit({"w": np.full(SIZE, self.factor * len(batch) / np.sqrt(SIZE))})
+        return TrainingResult(weights, len(ROWS))
+
+
+def test_a_sum_that_is_larger_than_clipped_gradients_can_be_is_not_sent(tmp_path):
+    trained(partial(Submitting, factor=1), tmp_path / "clipped", STEP)
+    with pytest.raises(LearnerError, match="in multiples of clip_norm"):
+        trained(partial(Submitting, factor=1.1), tmp_path, STEP)
+
+
+def test_a_penalty_that_could_overflow_the_sum_is_not_masked(tmp_path):
+    prepared, _ = trained(in_sklearn, tmp_path / "first", STEP)
+    start = prepared.untrained | {"coef_": np.eye(1, SIZE)[0] * 100}
+    _, result = trained(partial(in_sklearn, penalty="l2", alpha=1), tmp_path, STEP, start, clip_norm=1e-6)
+    with pytest.raises(SecureAggregationError, match="may not fit into 32 bits"):
+        result.share.claim(len(ROWS), 3, 2)
+
+
 class OwnStep(Linear):
     def train(self, weights, task):
         return replace(super().train(weights, task), weights={"w": weights["w"] + np.float16(1)})
