@@ -127,7 +127,9 @@ def code(offer: Offer, earlier: Offer | None, *, whole: bool) -> Iterator[str]:
     """The difference to the code of `earlier`. Without one, or with `whole`, all of the code."""
     files = offer.files
     size = f"{plural(len(files), 'file')}, {plural(sum(len(_lines(each)) for each in files.values()), 'line')}"
-    if earlier is None or whole:
+    if not files:
+        yield "Code: none is sent. The study uses what is installed at this site."
+    elif earlier is None or whole:
         yield f"Code ({size}){', of which nothing was approved before' if earlier is None else ''}:"
         for name, content in sorted(files.items()):
             yield f"  file {name}"
