@@ -35,6 +35,7 @@ nav:
       - Overview: index.md
       - Install: start/install.md
       - Tutorial: start/tutorial.md
+      - Tutorial for a consortium: start/consortium.md
       - Python and notebooks: start/python.md
       - Coming from other tools: start/migrating.md
       - Glossary: start/glossary.md

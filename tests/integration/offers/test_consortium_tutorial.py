@@ -1,0 +1,136 @@
+"""The tutorial for a consortium, followed from top to bottom on loopback."""
+
+import re
+import shlex
+import shutil
+import socket
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pandas as pd
+import pytest
+import yaml
+
+from tests import commands
+from tests.waiting import eventually
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGE = (ROOT / "docs" / "start" / "consortium.md").read_text()
+DATA = ROOT / "examples" / "study" / "data"
+HOSPITALS = ["hospital-a", "hospital-b", "hospital-c"]
+
+pytestmark = [pytest.mark.timeout(600), pytest.mark.skipif(sys.platform != "linux", reason="only Linux confines")]
+
+
+def stop(process):
+    process.terminate()
+    try:
+        process.wait(60)
+    finally:
+        process.kill()
+
+
+class Reader:
+    """Types the page's commands in each party's folder, and does what its sentences ask for."""
+
+    def __init__(self, root, stack):
+        self.root, self.stack = root, stack
+        self.coordinator, self.run = root / "coordinator", None
+        for folder in ("coordinator", "inbox", *HOSPITALS):
+            (root / folder).mkdir()
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.address = f"127.0.0.1:{free.getsockname()[1]}"
+
+    def save(self, text):
+        document = yaml.safe_load(text)
+        if document.get("kind") == "SitePolicy":
+            for name in HOSPITALS:
+                (self.root / name / "policy.yaml").write_text(text)
+                shutil.copy(self.coordinator / "consortium.pub", self.root / name)
+            return
+        if "kind" not in document:
+            first = yaml.safe_load((self.coordinator / "relapse.yaml").read_text())
+            document = first | document | {"spec": first["spec"] | document["spec"]}
+        (self.coordinator / f"{document['metadata']['name']}.yaml").write_text(yaml.safe_dump(document))
+
+    def follow(self, block):
+        who, *lines = block.replace("\\\n", "").splitlines()
+        parties = HOSPITALS if who.startswith("# each hospital") else ["coordinator"]
+        for line in lines:
+            # The hospitals type each command at the same time.
+            started = [self.type(party, self.on_loopback(party, line)) for party in parties]
+            for process in filter(None, started):
+                assert process.wait(180) == 0, self.logs()
+
+    def on_loopback(self, party, line):
+        line = re.sub(r"\S+:50051", self.address, line).replace("hospital-a", party)
+        line = re.sub(r"\S+/inbox", "../inbox", line)
+        return [word.replace("/data/tumours.csv", f"{DATA / party}.csv") for word in shlex.split(line, comments=True)]
+
+    def type(self, party, words):
+        """Returns the process, if the reader waits for its end."""
+        match words:
+            case ["sudo", "systemctl", *_]:
+                for file in (f"{party}.pub", f"{party}.description.yaml"):
+                    shutil.copy(self.root / party / file, self.coordinator / "sites")
+                self.start(party, ["site", "serve"], f"{party}-service")
+            case ["sudo" | "python3" | "pip", *_]:
+                pass
+            case ["mkdir", name]:
+                (self.root / party / name).mkdir()
+            case ["metisfl", "run", _, "--output", output, *_]:
+                self.run = self.start(party, words[1:], output)
+                self.until((self.coordinator / output / "bundles" / "hospital-c.yaml").exists, "the run has started")
+            case ["metisfl", "site", "approve", study, _]:
+                digest = re.search(rf"metisfl site approve {study} (\w+)", (self.root / f"{party}.log").read_text())[1]
+                return self.start(party, ["site", "approve", study, digest], party)
+            case ["metisfl", "results", *_]:
+                self.until(lambda: self.run.poll() is not None, "the run has ended")
+                assert self.run.returncode == 0, self.logs()
+                return self.start(party, words[1:], party)
+            case _:
+                assert words[0] == "metisfl"
+                return self.start(party, words[1:], party)
+        return None
+
+    def start(self, party, arguments, log):
+        home = {"XDG_STATE_HOME": str(self.root / party / "state")}
+        process = commands.start(arguments, self.root / party, self.root / f"{log}.log", environment=home)
+        self.stack.callback(stop, process)
+        return process
+
+    def logs(self):
+        files = [*self.root.glob("*.log"), *self.root.glob("*/studies/*/learner.log")]
+        return "\n".join(f"--- {file}\n{file.read_text()[-1500:]}" for file in files)
+
+    def until(self, condition, what):
+        eventually(condition, what, 180, pause=0.1, state=self.logs)
+
+
+def test_the_tutorial_leads_to_the_results_of_the_pooled_rows(tmp_path):
+    from lifelines import CoxPHFitter
+    from statsmodels.formula.api import logit
+
+    with ExitStack() as stack:
+        reader = Reader(tmp_path, stack)
+        for language, block in re.findall(r"^```(\w+)\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE):
+            {"sh": reader.follow, "yaml": reader.save}[language](block)
+
+    rows = pd.concat(pd.read_csv(DATA / f"{name}.csv").assign(site=name) for name in HOSPITALS)
+    rows = rows.query("age >= 50").reset_index()
+    odds, hazards = (pd.read_csv(reader.coordinator / "tables" / f"{name}.csv") for name in ("odds", "hazards"))
+    pooled = logit("relapse ~ arm + age + stage + site", rows).fit(disp=False).params
+    expected = pooled[["arm[T.treated]", "age", "stage[T.II]", "stage[T.III]"]]
+    assert list(odds["estimate"]) == pytest.approx(list(expected), abs=1e-5)
+    cox = CoxPHFitter().fit(rows, "days", "died", strata="site", formula="arm + age")
+    assert list(hazards["estimate"]) == pytest.approx(list(cox.params_), abs=1e-4)
+
+    for term in odds.itertuples():
+        assert f"| {term.name} | {term.ratio:.2f} | {term.ratioLower:.2f} | {term.ratioUpper:.2f} |" in PAGE
+    for name in HOSPITALS:
+        assert "studies are confined" in (tmp_path / f"{name}-service.log").read_text()
+        assert (tmp_path / f"{name}.log").read_text().count("Code: none is sent") == 2
+        report = (tmp_path / name / "studies.html").read_text()
+        assert "prevent relapse" in report
+        assert "prolong life" in report
