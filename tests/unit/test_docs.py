@@ -39,6 +39,7 @@ def test_links_lead_somewhere(page: Path) -> None:
         file = page.parent / target if target else page
         assert file.exists(), f"{target} does not exist"
         if fragment := _.removeprefix("#"):
+            assert fragment.isascii(), f"MkDocs and GitHub make different anchors of the heading #{fragment}"
             assert fragment in anchors(file), f"{file.name} has no heading #{fragment}"
 
 
