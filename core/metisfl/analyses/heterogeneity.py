@@ -90,6 +90,12 @@ def advance(question: Question, totals: Arrays, result: RegressionResult) -> Que
             "that have one; at such a site, a term is constant or predicts the outcome, or minCount allows no model"
         )
         problems.append(Problem(reason=ProblemReason.SITES_WITHOUT_ESTIMATE, message=message, terms=names))
+    if found and totals["small_sites"]:
+        message = (
+            "some sites have so few persons, in all or in a group, that their own robust errors tend to be too small; "
+            "I² and τ² then tend to be too large, and the p-values of heterogeneity too small"
+        )
+        problems.append(Problem(reason=ProblemReason.SMALL_SAMPLE, message=message))
     return result.model_copy(update={"heterogeneity": found, "problems": problems})
 
 

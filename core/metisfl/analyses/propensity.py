@@ -21,7 +21,7 @@ from metisfl.analyses.built_in import MIN_SITES, BuiltIn, Counts, Floats, listed
 from metisfl.analyses.design import Design
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Result, Rows, refuse_small
 from metisfl.analyses.regression import Regression
-from metisfl.analyses.site_effects import logistic_intercept
+from metisfl.analyses.site_effects import logistic_intercept, outcomes_differ, pooling_sums
 from metisfl.analyses.weighted_table import WeightedTable
 from metisfl.api.analyses import (
     AnalysisResult,
@@ -76,7 +76,8 @@ class Weighted(BuiltIn):
 
     def first_after(self, results: Mapping[str, AnalysisResult]) -> Question:
         model = results.get(self._options.from_)
-        estimates = [term.estimate for term in model.terms] if isinstance(model, RegressionResult) else []
+        terms = model.terms if isinstance(model, RegressionResult) else []
+        estimates = [0.0 if term.rows == 0 else term.estimate for term in terms]  # Such as a value that where excludes.
         known = [0.0] * self._has_site_intercepts + [each for each in estimates if each is not None]
         if model is None or len(known) != len(self._design.terms) + 1:
             return Question()
@@ -101,7 +102,9 @@ class Weighted(BuiltIn):
             return {}
         beta = question.checked("propensity", (len(self._design.terms) + 1,)).astype(np.float64)
         if rows.cache.get("propensity") != beta.tolist():
-            weights = self._weights(rows, beta)
+            fitted = rows.complete(*self._of_model)
+            treated, eta = self._log_odds(rows, fitted, beta)
+            weights = self._weights(treated, eta)[self.used(rows)[fitted]]
             bounded = weights.clip(_SMALLEST_WEIGHT, self._options.largest)
             own, of_balance = (replace(rows, cache={}, weights=bounded) for _ in range(2))
             capped = self._capped(rows, weights > bounded)
@@ -109,8 +112,8 @@ class Weighted(BuiltIn):
                 refuse_small(_judged(capped), self.table.min_count, "rows of a group on one side of weights.max")
                 self._inner.check(own, self.table.min_count)
                 self._balance.check(of_balance, self.table.min_count)
-            flags = [(weights > bounded).any(), (rows.complete(*self._of_model) & ~self.used(rows)).any()]
-            sums = {"weight_flags": np.array(flags), "capped": capped}
+            flags = [(weights > bounded).any(), (fitted & ~self.used(rows)).any()]
+            sums = {"weight_flags": np.array(flags), "capped": capped, **self._treatment_by_site(treated, eta)}
             rows.cache.update(propensity=beta.tolist(), weighted=(own, of_balance, sums))
         own, of_balance, sums = rows.cache["weighted"]
         if "balance" in question:
@@ -119,7 +122,10 @@ class Weighted(BuiltIn):
 
     def step(self, question: Question, totals: Arrays) -> Question | Result:
         if "propensity" not in question:
-            message = f"there are no weights, and so no result: analysis '{self._options.from_}' lacks an estimate"
+            message = (
+                f"there are no weights, and so no result: analysis '{self._options.from_}' lacks an estimate; see its "
+                "problems, and remove or merge the terms that they name"
+            )
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
         if "balance" not in question:
             if self.small(_judged(totals["capped"])).any():
@@ -138,13 +144,26 @@ class Weighted(BuiltIn):
         problems = [*result.problems, *self._problems(question, weighting)]
         return result.model_copy(update={"weighting": weighting, "problems": problems})
 
-    def _weights(self, rows: Rows, beta: Floats) -> Floats:
-        treated = self.events(rows, self._treatment) == 1
+    def _log_odds(self, rows: Rows, fitted: NDArray[np.bool_], beta: Floats) -> tuple[NDArray[np.bool_], Floats]:
+        """The treatment and its log-odds in the rows to which the model was `fitted`. The used rows alone would give
+        another site intercept than the model has."""
+        treated = rows[self._treatment][fitted] == 1
         eta = np.full(len(treated), beta[0])
-        for coefficient, line in zip(beta[1:], self._design.lines(lambda name: self.values(rows, name)), strict=True):
+        for coefficient, line in zip(beta[1:], self._design.lines(lambda name: rows[name][fitted]), strict=True):
             eta += coefficient * line
-        if self._has_site_intercepts and len(eta):
+        if self._has_site_intercepts and 0 < treated.sum() < len(treated):
             eta += logistic_intercept(eta, 1.0 * treated, np.ones(len(eta)))
+        return treated, eta
+
+    def _treatment_by_site(self, treated: NDArray[np.bool_], eta: Floats) -> dict[str, ArrayLike]:
+        """Curves and tables pool the sites without a test, so sites that treat differently confound them even if no
+        coefficient of the model moves. The model's last sum had the same parts."""
+        if isinstance(self._inner, Regression) or self._has_site_intercepts:
+            return {}
+        p = 0.5 + 0.5 * np.tanh(eta / 2)
+        return pooling_sums(np.array([(treated - p).sum()]), np.array([[p @ (1 - p)]]), with_terms=False)
+
+    def _weights(self, treated: NDArray[np.bool_], eta: Floats) -> Floats:
         against = np.exp(np.where(treated, -eta, eta).clip(-200, 200))  # The odds of the treatment that it did not get.
         if self._options.estimand is Estimand.ATT:
             return np.where(treated, 1.0, against)
@@ -168,11 +187,12 @@ class Weighted(BuiltIn):
             return self._without_result([Problem(reason=ProblemReason.NO_WEIGHTS, message=message)])
         lines = (line for line in table.characteristics if line.kind != "Missing")
         differences = [(line.standardised_difference, line.weighted_difference) for line in lines]
+        is_confounded = question["confounded"] or ("site_excess" in totals and outcomes_differ(totals, 1))
         return self._inner.first().replace(
             **{name: question[name] for name in ("propensity", MIN_SITES) if name in question},
             balance=np.array(differences, np.float64),
             arms=np.array([(group.rows, group.weight, group.effective_rows) for group in table.groups], np.float64),
-            weight_flags=np.append(totals["weight_flags"], question["confounded"]) > 0,
+            weight_flags=np.append(totals["weight_flags"], is_confounded) > 0,
         )
 
     def _weighting(self, question: Question) -> Weighting:
@@ -183,6 +203,7 @@ class Weighted(BuiltIn):
             model=self._options.from_,
             estimand=self._options.estimand.value,
             treatment=self._treatment,
+            treated_value=self._arms[1],
             mean_weight=weights.sum() / rows.sum(),
             effective_rows=weights.sum() ** 2 / (weights**2 / effective).sum(),
             effective_untreated=effective[0],
@@ -194,13 +215,15 @@ class Weighted(BuiltIn):
         )
 
     def _problems(self, question: Question, weighting: Weighting) -> Iterator[Problem]:
+        is_masked_curve = self.masked and self.spec.type is AnalysisType.KAPLAN_MEIER
+        remedy = "compare with a Cox model whose weights have" if is_masked_curve else "that analysis needs"
         messages = (
             f"some weights were lowered to weights.max ({self._options.largest}), which leaves some confounding; the "
             "groups may not overlap, so consider the estimand Overlap",
             f"analysis '{self._options.from_}' has rows that this one leaves out, so the weights were fitted to other "
             "rows; set table.analysedRows to Complete",
-            f"the sites confound analysis '{self._options.from_}', so its weights do not balance the groups within the "
-            "sites, even if the balance of all rows is good; that analysis needs site intercepts",
+            f"the sites differ in '{self._treatment}' more than analysis '{self._options.from_}' explains, so they can "
+            f"confound this result even if the balance of all rows is good; {remedy} site intercepts",
         )
         reasons = (ProblemReason.WEIGHTS_CAPPED, ProblemReason.WEIGHTS_OF_OTHER_ROWS, ProblemReason.SITES_CONFOUND)
         for reason, message in compress(zip(reasons, messages, strict=True), question["weight_flags"]):

@@ -196,6 +196,7 @@ class Regression(BuiltIn):
         if self.spec.heterogeneity and "heterogeneity" in question:
             sums |= heterogeneity.contribute(self._own_estimates(rows), question)
             sums["sites_with_rows"] = self.used(rows).any()
+            sums["small_sites"] = bool(np.any(sums["estimates"])) and self._is_too_small_for_sandwich(rows)
         return sums
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
@@ -211,22 +212,28 @@ class Regression(BuiltIn):
         overflow = not all((np.abs(each) < _LARGEST_SUM).all() for each in sums.values())
         if overflow:
             sums = {name: np.zeros_like(each) for name, each in sums.items()}
-        if "final" in question:
-            sums |= self._cluster_sizes(rows)
+        if "final" in question and (persons := self.persons(rows)) is not None:
+            sums |= self._cluster_sizes(rows, persons, np.ones(len(persons)))
         return self._counts(rows) | self._counts_by_value(rows, question) | sums | {"overflow": int(overflow)}
 
-    def _cluster_sizes(self, rows: Rows) -> dict[str, ArrayLike]:
-        """The `power_sums` of the persons' numbers of rows, in all and in each of the design's groups."""
-        if (persons := self.persons(rows)) is None:
-            return {}
+    def _cluster_sizes(self, rows: Rows, persons: NDArray[np.intp], weights: Floats) -> dict[str, Floats]:
+        """The `power_sums` of the persons' sums of weights, in all and in each of the design's groups."""
 
-        def sums(chosen: NDArray[np.intp]) -> Floats:
-            return power_sums(np.bincount(chosen).astype(np.float64))
+        def sums(chosen: NDArray[np.bool_] | slice) -> Floats:
+            return power_sums(np.bincount(persons[chosen], weights[chosen]).astype(np.float64))
 
-        return {"cluster_sizes": sums(persons)} | {
-            _CLUSTERS + name: np.array([sums(persons[group]) for group in groups]).T
+        return {"cluster_sizes": sums(slice(None))} | {
+            _CLUSTERS + name: np.array(list(map(sums, groups))).T
             for name, groups in self.design.groups(lambda name: self.values(rows, name))
         }
+
+    def _is_too_small_for_sandwich(self, rows: Rows) -> bool:
+        """Whether the robust or clustered errors of this site's own fit tend to be too small."""
+        if self.errors is Errors.MODEL:
+            return False
+        weights, persons = self.weights(rows), self.persons(rows)
+        sizes = self._cluster_sizes(rows, np.arange(len(weights)) if persons is None else persons, weights)
+        return bool(list(_few_clusters(sizes)))
 
     def describe(self, rows: Rows) -> dict[str, ArrayLike]:
         """A site's part of the first sum. `levels` counts the values of categories, and the CODES of numbers."""
@@ -459,7 +466,8 @@ class Regression(BuiltIn):
             )
             yield Problem(reason=ProblemReason.SEPARATION, message=message, terms=names)
         slopes = int(fit.kept.sum()) - self.has_intercept
-        if self.has_events and min(self._outcome_groups(totals)) < _EVENTS_PER_TERM * slopes:
+        groups = [*self._outcome_groups(totals), *totals.get("rarer_outcome", ())[:1]]
+        if self.has_events and min(groups) < _EVENTS_PER_TERM * slopes:
             message = (
                 f"fewer than {_EVENTS_PER_TERM} rows {self._with_event} for each of the {slopes} terms; estimates may "
                 "be too large, and intervals too narrow"
@@ -490,7 +498,19 @@ class Regression(BuiltIn):
                     "outcome_persons": [self.count_persons(rows, each) for each in (outcome != 0, outcome == 0)],
                     "left_out_persons": len(left_out) + rows.incomplete_persons,
                 }
+            if self.is_stratified and self.both_outcomes:
+                rows.cache["counts"]["rarer_outcome"] = self._rarer_outcome(rows)
         return dict(rows.cache["counts"])
+
+    def _rarer_outcome(self, rows: Rows) -> list[int]:
+        """The rows, the persons and the effective rows with the outcome that is rarer at this site. A model with site
+        intercepts rests on these: the events of a site that has no other rows add nothing."""
+        has_event, weights = self.outcome(rows) != 0, self.weights(rows)
+        sizes = [
+            (int(each.sum()), self.count_persons(rows, each), int(effective_rows(power_sums(weights[each]))))
+            for each in (has_event, ~has_event)
+        ]
+        return list(map(min, *sizes))
 
     def _prepared(self, rows: Rows, question: Question) -> Any:
         key = [np.asarray(question.get(name, 0)).tolist() for name in ("centre", "scale")]
@@ -623,7 +643,9 @@ class Regression(BuiltIn):
 
     @property
     def _with_event(self) -> str:
-        return "with the rarer outcome" if self.both_outcomes else "with an event"
+        return (
+            "with the rarer outcome" + " of their site" * self.is_stratified if self.both_outcomes else "with an event"
+        )
 
     def _outcome_groups(self, totals: Arrays) -> list[int]:
         events = int(totals["events"])
@@ -633,7 +655,12 @@ class Regression(BuiltIn):
         """`_outcome_groups`, and the persons and the effective rows of these groups."""
         groups = self._outcome_groups(totals)
         effective = effective_rows(totals["outcome_weights"]) if "outcome_weights" in totals else ()
-        return [*groups, *totals.get("outcome_persons", ())[: len(groups)], *effective]
+        return [
+            *groups,
+            *totals.get("outcome_persons", ())[: len(groups)],
+            *effective,
+            *totals.get("rarer_outcome", ()),
+        ]
 
     @property
     def _units(self) -> str:

@@ -54,12 +54,13 @@ class ProblemReason(StrEnum):
     SITES_CONFOUND = "SitesConfound"
     """Site intercepts would move an estimate of a pooled Glm, or of a Cox with a shared baseline, by more than half a
     standard error; the problem names no terms if it is only known that the sites' outcomes differ. Or only
-    different sites have the rows that a term compares. Or the model of the weights has this problem."""
+    different sites have the rows that a term compares. Or the sites differ in the treatment more than the model
+    of the weights explains."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
     SMALL_SAMPLE = "SmallSample"
     """Clustered errors rest on fewer than 30 effective persons, or 15 in a group; or logistic site intercepts on fewer
-    than 20 rows each."""
+    than 20 rows each. Or, for heterogeneity with robust or clustered errors, a site has so few persons."""
     NOT_PROPORTIONAL = "NotProportional"
     """The test of proportional hazards of all terms has p below 0.01, or that of one of k terms below 0.01 / k."""
     HAZARDS_NOT_TESTED = "HazardsNotTested"
@@ -115,6 +116,7 @@ class Weighting(_Document):
     model: str = Field(description="The analysis that gives the propensities")
     estimand: str
     treatment: str = Field(description="The column of that model's outcome")
+    treated_value: str = Field(default="1", description="Its value that counts as treated: a category's second one")
     mean_weight: float
     effective_rows: float
     effective_untreated: float

@@ -100,6 +100,8 @@ def _regression(result: RegressionResult) -> Iterator[str]:
 def _diagnostics(result: RegressionResult) -> Iterator[str]:
     if any(term.is_spline for term in result.terms):
         yield "the coefficients of a spline describe one curve together, and are no effects of their own"
+    if any(term.entry and not term.is_spline for term in result.terms):
+        yield "a term that is part of an interaction has its effect where the other parts are 0 or the reference"
     rows = []
     for each in result.heterogeneity:
         ratios, values = (each.ratio, each.ratio_lower, each.ratio_upper), (each.estimate, each.lower, each.upper)
@@ -122,7 +124,8 @@ def _weighting(result: RegressionResult | TableResult | SurvivalResult) -> Itera
     if (weighting := result.weighting) is None:
         return
     yield (
-        f"{weighting.estimand} weights for {_title(result, weighting.treatment)} from {weighting.model}: "
+        f"{weighting.estimand} weights for {_title(result, weighting.treatment)}={weighting.treated_value} "
+        f"from {weighting.model}: "
         f"{_fixed(weighting.effective_treated, 0)} treated and {_fixed(weighting.effective_untreated, 0)} untreated "
         "effective rows; counts are not weighted"
     )

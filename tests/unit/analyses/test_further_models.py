@@ -106,6 +106,15 @@ def test_a_site_with_one_outcome_adds_nothing_and_hides_no_other_site():
     assert reasons(run(frame, min_sites=3, **entry)).keys() == {"FewSites"}
 
 
+def test_the_events_of_a_site_without_other_rows_do_not_hide_a_few_events():
+    frame, entry = cohort(), GLM["Binomial"] | {"terms": ["age", "dose"], "sites": "Intercepts"}
+    frame["ill"] = 1.0 * ((frame.site == 0) | ~frame.site.duplicated())
+    result = run(frame, min_sites=3, **entry)
+    assert (result.terms, reasons(result)) == ([], {"TooFewEvents": []})
+    result = run(frame, min_count=1, **entry)
+    assert (len(result.terms), reasons(result)) == (2, {"TooFewEvents": []})
+
+
 @FAMILIES
 def test_a_term_that_is_constant_at_each_site_has_no_estimate_beside_intercepts(family):
     frame = cohort().assign(beds=lambda each: 100.1 * each.site)
@@ -170,6 +179,14 @@ def test_under_masks_the_estimates_of_three_sites_are_not_summed_without_consent
     assert {"FewSites", "SitesWithoutEstimate"} <= reasons(run(frame, min_sites=3, log=log, **entry)).keys()
     assert not any("fixed" in totals for _, totals in log)
     assert run(frame, min_sites=3, consenting=range(4), **entry).heterogeneity[0].sites == 3
+
+
+@pytest.mark.parametrize("errors", ["Robust", "Clustered"])
+def test_heterogeneity_says_when_a_site_is_too_small_for_its_own_robust_errors(errors):
+    frame = cohort().assign(person=lambda each: each.index)
+    entry = GLM["Gaussian"] | {"terms": ["drug"], "errors": errors, "heterogeneity": True}
+    assert "SmallSample" not in reasons(run(frame, **entry))
+    assert "SmallSample" in reasons(run(frame[(frame.site > 0) | (frame.index < 80)], min_count=1, **entry))
 
 
 def _cox(frame, **options):
@@ -321,6 +338,15 @@ def test_weights_say_when_they_do_not_balance_the_groups_within_the_sites():
     assert "SitesConfound" not in reasons(run(frame, **entry, propensity=model | {"sites": "Intercepts"}))
 
 
+def test_weighted_curves_say_when_the_sites_treat_differently_although_no_coefficient_moves():
+    frame, entry = cohort(), {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm"} | WEIGHTED
+    assert "SitesConfound" not in reasons(run(frame, min_sites=3, **entry))
+    frame["arm"] = pd.Categorical.from_codes(1 * (frame.index % 5 <= frame.site), ["placebo", "drug"])
+    entry["propensity"] = PROPENSITY | {"terms": ["dose"]}
+    assert "SitesConfound" not in reasons(run(frame, min_sites=3, **entry["propensity"]))
+    assert "SitesConfound" in reasons(run(frame, min_sites=3, **entry))
+
+
 def test_under_masks_a_curve_refuses_weights_that_would_show_site_intercepts():
     frame, entry = cohort(), {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm"} | WEIGHTED
     entry["propensity"] = PROPENSITY | {"sites": "Intercepts"}
@@ -397,6 +423,24 @@ def test_weights_can_come_from_a_model_with_site_intercepts():
     assert "SitesConfound" not in reasons(result)
     with pytest.raises(AnalysisError, match="all rows of a site have the same 'arm'"):
         run(frame[(frame.site > 0) | (frame.drug == 1)], **entry)
+
+
+@pytest.mark.filterwarnings("ignore:cov_type not fully supported")
+def test_missing_outcomes_do_not_change_the_site_intercepts_of_the_weights():
+    frame, entry = cohort(), WEIGHTED | {"propensity": PROPENSITY | {"sites": "Intercepts"}}
+    weights, kept = weights_of(frame, terms="age + stage + C(site)"), (frame.drug == 0) | (frame.index % 3 > 0)
+    result = run(frame.assign(pressure=frame.pressure.where(kept)), **GLM["Gaussian"], terms=["arm"], **entry)
+    fit = glm(frame[kept], "Gaussian", "arm", weights[kept], cov_type="HC0")
+    assert_terms(result, fit.params, fit.bse)
+
+
+def test_a_value_without_rows_does_not_prevent_weights():
+    frame = cohort().query("stage != 'III'")
+    result = run(frame, min_sites=3, **GLM["Gaussian"], terms=["arm"], **WEIGHTED)
+    fit = glm(frame, "Gaussian", "arm", weights_of(frame, terms="age + I(stage == 'II')"), cov_type="HC0")
+    assert_terms(result, fit.params, fit.bse)
+    assert not result.problems
+    assert "weights for arm=drug from" in "".join(analyses_lines({"it": result}))
 
 
 def test_with_clusters_the_left_out_rows_of_a_few_persons_are_not_counted():

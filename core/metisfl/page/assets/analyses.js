@@ -71,7 +71,7 @@ function modelDetails(result, name) {
     table("test of proportional hazards", ({ term }) => columnTitle(result, term ?? "all terms"), [
       ["χ²", ({ chiSquare }) => chiSquare.toFixed(2)], ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)], ["p", ({ p }) => pText(p)],
     ], proportionalHazards),
-    weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${columnTitle(result, weighting.treatment)} from ${weighting.model}: `
+    weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${columnTitle(result, weighting.treatment)}=${weighting.treatedValue} from ${weighting.model}: `
       + `${weighting.effectiveTreated.toFixed(0)} treated and ${weighting.effectiveUntreated.toFixed(0)} untreated effective rows. Counts are not weighted.`),
     table("balance", level, [["SMD before", ({ before }) => smdText(before)], ["SMD after", ({ after }) => smdText(after)]], weighting?.balance ?? []),
   ];
