@@ -5,6 +5,9 @@ site:
     inbox: https://files.example.org/consortium
     # Replace this with the line in the coordinator's consortium.pub.
     coordinator: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIH5IMlqaYNgo17ioA1/+cEs3zOq2O9xtrVqqF08LkFGX
+    # See docs/operations/confinement.md. On a kernel before Linux 7.1, the pod's log names further gaps to accept.
+    confinement: Required
+    acceptedGaps: [SharedMemory]
     datasets:
       tumours:
         parameters: {data: /data/tumours.csv}

@@ -8,7 +8,7 @@ import socket
 import struct
 import sys
 from collections import deque
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -25,6 +25,7 @@ _SET_INTERFACE_FLAGS, _UP = 0x8914, 1
 _NETLINK = 16
 _CAPABILITIES_VERSION = 0x20080522
 _MAX_ENTRIES = 100_000
+_TO_READABLE = "to spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`"
 
 
 @dataclass(frozen=True)
@@ -55,14 +56,30 @@ class Sandbox:
     def check_links(self, data: Path) -> None:
         """Raises ConfinementError if a link in this folder leads out of reach. `glob` and `os.walk` skip a folder that
         they cannot read, so a study would silently use a part of its data."""
+        for link, target in self._out_of_reach(_links(data)):
+            raise ConfinementError(
+                f"{link} is a link to {target}, which a confined study cannot read; remove the link, or add its "
+                f"target {_TO_READABLE}"
+            )
+
+    def warnings(self, folders: Iterable[Path], parameters: Mapping[str, str]) -> Iterator[str]:
+        """About what a study may skip likewise, but may also not need: the first such link in each of the folders, and
+        the paths in the site's parameters."""
+        advice = f"which a confined study cannot read, and may take for empty. If it needs that, add it {_TO_READABLE}"
+        for folder in folders:
+            for link, target in islice(self._out_of_reach(_links(folder)), 1):
+                yield f"{link} is a link to {target}, {advice}"
+        for name, value in parameters.items():
+            for _, target in self._out_of_reach([Path(value)] if os.sep in value.rstrip(os.sep) else []):
+                yield f"the parameter {name} names {target}, {advice}"
+
+    def _out_of_reach(self, paths: Iterable[Path]) -> Iterator[tuple[Path, Path]]:
+        """Those that only the confinement makes unreadable, each with its target."""
         granted = {Path(os.path.realpath(path)) for path, rights in self._grants() if rights != landlock.LIST}
-        for link in _links(data):
-            target = Path(os.path.realpath(link))
+        for path in paths:
+            target = Path(os.path.realpath(path))
             if granted.isdisjoint((target, *target.parents)) and os.access(target, os.R_OK):
-                raise ConfinementError(
-                    f"{link} is a link to {target}, which a confined study cannot read; remove the link, or add its "
-                    "target to spec.datasets.NAME.readable in site.yaml, or to --readable of `metisfl join`"
-                )
+                yield path, target
 
     def enter(self) -> None:
         """The process must have one thread. What the kernel lacks is left out, and `probe` finds it. Raises OSError."""
@@ -82,6 +99,17 @@ class Sandbox:
         yield from ((path, landlock.WRITE) for path in (*self.writable, SHARED_MEMORY))
         # CUDA is reported to find no device unless it can name its threads.
         yield Path("/proc/self/task"), landlock.OVERWRITE
+        yield from ((path, landlock.OVERWRITE) for path in _outputs())
+
+
+def _outputs() -> Iterator[Path]:
+    """The files that /dev/stdout and /dev/stderr open anew. The process can already write and empty them. A pipe has
+    no path, and Landlock does not restrict it."""
+    for descriptor in (1, 2):
+        with suppress(OSError):
+            path = Path(f"/proc/self/fd/{descriptor}").readlink()
+            if path.is_absolute() and os.path.samestat(path.stat(), os.fstat(descriptor)):
+                yield path
 
 
 def _links(folder: Path) -> Iterator[Path]:

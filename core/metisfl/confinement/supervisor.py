@@ -36,6 +36,10 @@ NO_RANKS = (
     "a confined script has no loopback interface on this machine, so several ranks cannot reach each other. To give "
     f"scripts the whole network instead, accept the gap {Gap.SCRIPT_NETWORK}"
 )
+NO_CUDA = (
+    "warning: a confined script cannot name its threads, so CUDA may find no GPU, and the script may train on the CPU "
+    "instead. A learner's class can name them"
+)
 
 _PUBLISHED, _MODEL = "published", "model.safetensors"
 _FORWARDED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
@@ -96,6 +100,8 @@ def confine(
     network = is_script and Gap.SCRIPT_NETWORK in found.gaps & {*confinement.accepted_gaps}
     if is_script and Gap.SCRIPT_NETWORK in found.gaps and not network:
         _say(NO_RANKS)
+    if is_script and any(device.name.startswith("nvidia") for device in system.devices()):
+        _say(NO_CUDA)
     applied = described(found.gaps if network else found.gaps - {Gap.SCRIPT_NETWORK})
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     if output is not None:  # An error is better now than at the end of the federation.
@@ -115,8 +121,7 @@ def confine(
         writable += filter(None, [confinement.code])
         sandbox = Sandbox(readable, writable, confinement.hidden, found.namespaces, network)
         sandbox.check()
-        if data := confinement.parameters.get("data"):
-            sandbox.check_links(Path(data))
+        _check_reach(sandbox, confinement)
         _say(f"the learner is {applied}")
         if sys.platform == "linux":
             kernel.prctl(kernel.SET_CHILD_SUBREAPER, 1)
@@ -137,6 +142,16 @@ def confine(
             variables = {str(name): str(path) for name, path in paths.items()}
             return Inside(state_dir, sockets, variables | {LearnerVariable.CONFINEMENT: applied})
     sys.exit(_finish(status, state_dir, output))
+
+
+def _check_reach(sandbox: Sandbox, confinement: Confinement) -> None:
+    """Raises ConfinementError."""
+    if data := confinement.parameters.get("data"):
+        sandbox.check_links(Path(data))
+    # The data has just been checked, and can be large.
+    folders = (path for path in confinement.readable if not data or path.resolve() != Path(data).resolve())
+    for warning in sandbox.warnings(folders, confinement.parameters):
+        _say(f"warning: {warning}")
 
 
 def _own_group(stack: ExitStack) -> int:

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 
 from metisfl.display.formatting import size
@@ -22,6 +23,7 @@ from metisfl.sites import ledger
 from metisfl.text import plural
 
 NOT_KEPT = "not recorded"
+NOT_KNOWN = "not known, because the study's ledger is missing or damaged"
 
 _SENT = {
     "update": "model update",
@@ -58,6 +60,10 @@ class StudyAccount:
     approved: list[Offer]
     sent: list[str]
 
+    @property
+    def has_sent(self) -> str:
+        return "not known" if self.sent == [NOT_KNOWN] else "yes" if self.sent else "no"
+
 
 @dataclass(frozen=True)
 class Account:
@@ -80,9 +86,9 @@ class Account:
         for study in sorted(studies, key=lambda each: each.offer.issued):
             own = [entry for entry in entries if entry.study == study.id]
             try:
-                sent = sent_phrases(_ledger(folder.workplace(study.key), study, own))
+                sent = sent_phrases(_ledger(folder.workplace(study.key), study))
             except (OSError, ledger.LedgerError) as error:
-                sent = ["not known, because the study's ledger is missing or damaged"]
+                sent = [NOT_KNOWN]
                 problems.append(f"the ledger of {named[study.key]} cannot be read: {error}")
             offers = [offer for offer in approved if offer.study_id == study.id]
             accounts.append(StudyAccount(study, named[study.key], study.state(now, served=served), own, offers, sent))
@@ -155,13 +161,18 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
     return [*phrases, f"{size(total)} of model data in all"] if total else phrases
 
 
-def _ledger(place: Path, study: Study, entries: Iterable[Entry]) -> Iterator[ledger.Entry]:
-    """A learner that has never reached its controller may have no ledger, but it has a folder."""
+def _ledger(place: Path, study: Study) -> Iterator[ledger.Entry]:
+    """Raises OSError and LedgerError."""
     # Until the study starts, its folder can hold a run that it has replaced in release 0.3.0.
     if not study.has_started:
         return
-    file, has_ended = place / "state" / ledger.FILE, any(entry.kind is Event.ENDED for entry in entries)
-    if os.path.lexists(file) or has_ended or not file.parent.is_dir():
+    if os.path.lexists(file := place / "state" / ledger.FILE):
         # Confined code can leave a pipe here, or a link to the ledger of another study.
         regular_file(file).close()
-        yield from ledger.read_ledger(file)
+        entries = ledger.read_ledger(file)
+        if (first := next(entries, None)) is not None:
+            yield from chain([first], entries)
+            return
+    raise ledger.LedgerError(
+        f"{file} is missing or empty. Either the learner has never reached its controller, or the ledger was removed"
+    )

@@ -124,10 +124,7 @@ def study_page(reading: Reading, now: datetime) -> str:
 
 
 def report_page(account: Account) -> str:
-    overview = [
-        (each.label, each.study.offer.terms.dataset, each.state, "yes" if each.sent else "no")
-        for each in account.studies
-    ]
+    overview = [(each.label, each.study.offer.terms.dataset, each.state, each.has_sent) for each in account.studies]
     left = [
         (dataset, _LIMITS.get(limit.name, limit.name), limit.text, _remaining(limit))
         for dataset, found in account.limits.items()

@@ -8,6 +8,7 @@ analyses (`row_history`), and `NAME.shared` what each learner has spent in each 
 
 from __future__ import annotations
 
+import os
 import secrets
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -148,7 +149,10 @@ class Record:
         """Add what was spent in state directories that are linked to no record, such as those of earlier releases.
         Each belongs to the data set whose budget has paid for its federations, or else to the user's record."""
         for state_dir in state_dirs:
-            if not (state_dir / _LINK).exists() and self.dataset in self._datasets_of(state_dir):
+            if (state_dir / _LINK).exists():
+                continue
+            _check_own_files(state_dir)
+            if self.dataset in self._datasets_of(state_dir):
                 first, counts = _read_ledger(state_dir)
                 source = first or str(state_dir.resolve())
                 self._add(source, counts, _accounts(state_dir, OWN_BUDGET) + self._unpaid(state_dir, source))
@@ -200,9 +204,23 @@ class Record:
         write_checked(self._counts_file, "counts", {source: each for source, each in counts.items() if each})
 
 
+def _check_own_files(state_dir: Path) -> None:
+    """A confined study can leave a pipe in its state directory, or a link to a file that it cannot read itself."""
+    for file in (state_dir / ledger.FILE, *_files(state_dir, OWN_BUDGET), *_files(state_dir, budget_file.FILE)):
+        is_own = Path(os.path.realpath(file)).is_relative_to(state_dir.resolve()) and file.is_file()
+        if os.path.lexists(file) and not is_own:
+            raise RecordError(
+                f"what was spent in {state_dir} cannot be counted, because {file} is not a regular file in that "
+                "folder; replace it with a copy, or remove it"
+            )
+
+
+def _files(state_dir: Path, name: str) -> list[Path]:
+    return [state_dir / name, *sorted(state_dir.glob(f"{_MEMBERS}/{name}"))]
+
+
 def _accounts(state_dir: Path, name: str) -> list[Account]:
-    files = (state_dir / name, *sorted(state_dir.glob(f"{_MEMBERS}/{name}")))
-    return [account for file in files for account in BudgetFile(file).read()]
+    return [account for file in _files(state_dir, name) for account in BudgetFile(file).read()]
 
 
 def _read_ledger(state_dir: Path) -> tuple[str, Counter[str]]:

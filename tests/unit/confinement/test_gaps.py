@@ -268,3 +268,34 @@ os.close(writing)
 os.wait()
 """
     assert in_new_process(code) == ["refused", "served"]
+
+
+def test_closed_paths_in_parameters_and_readable_folders_are_named(tmp_path):
+    models, disk = tmp_path / "models", tmp_path / "disk"
+    for folder in (models, disk):
+        folder.mkdir()
+    (models / "new").symlink_to(disk)
+    parameters = {"test": str(disk), "models": str(models), "separator": "/", "unit": "mg/dl"}
+    link, parameter = Sandbox([models], []).warnings([models], parameters)
+    assert link.startswith(f"{models / 'new'} is a link to {disk}, ")
+    assert parameter.startswith(f"the parameter test names {disk}, ")
+    assert not list(Sandbox([models, disk], []).warnings([models], parameters))
+
+
+@on_linux
+def test_a_study_opens_its_standard_streams_but_cannot_read_its_log(tmp_path):
+    if Gap.FILES in confining.gaps():
+        pytest.skip("this kernel has no Landlock")
+    code = """
+from metisfl.confinement.sandbox import Sandbox
+Sandbox([], []).enter()
+for name in ("/dev/stdout", "/dev/stderr"):
+    open(name, "wb", buffering=0).write(name.encode())
+try:
+    open("/dev/stderr", "rb")
+except PermissionError:
+    print(" closed")
+"""
+    with (log := tmp_path / "log").open("a") as output:
+        printed = subprocess.check_output([sys.executable, "-c", code], stderr=output, text=True, timeout=120)
+    assert (printed, log.read_text()) == ("/dev/stdout closed\n", "/dev/stderr")

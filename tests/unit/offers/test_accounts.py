@@ -193,3 +193,13 @@ def test_a_study_cannot_stop_the_report_or_borrow_a_ledger(staged):
         leave(file)
         assert "the ledger of one cannot be read" in stage.command("report")
         file.unlink()
+
+
+def test_a_removed_ledger_does_not_mean_that_nothing_was_sent(staged):
+    with_history(stage := staged(approval="KnownCode"))
+    (file := stage.place(SITE, "two") / "state" / "ledger.jsonl").parent.mkdir(parents=True, exist_ok=True)
+    for leave in (lambda: file.unlink(missing_ok=True), file.touch, lambda: file.write_text("{")):
+        leave()
+        assert f"{file} is missing or empty" in stage.command("report")
+    stage.command("report", "--html", stage.root / "report.html")
+    assert "two values failed not known" in " ".join(Page(stage.root / "report.html").text.split())

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from metisfl.cli.ledger import ledger
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
-from metisfl.sites.budget_file import FILE, Account, BudgetFile
+from metisfl.sites.budget_file import FILE, Account, BudgetFile, RecordError
 from metisfl.sites.ledger import LedgerFile
 from metisfl.sites.record import Record, records_folder
 from metisfl_learner.exits import ExitCode, FatalError
@@ -129,6 +129,18 @@ def test_what_an_earlier_release_recorded_counts_once(tmp_path, folder):
     assert Record(folder).counts() == {"trainings": 2, "statistics": 2}
     assert counted(started(moved), 5) == 3
     assert charged(moved, "first") == AFFORDABLE - 2
+
+
+@pytest.mark.parametrize("name", ["ledger.jsonl", "site-budget.json"])
+def test_links_and_pipes_in_other_state_directories_are_refused(tmp_path, folder, name):
+    earlier_release(tmp_path / "other", "first", 1)
+    (study := tmp_path / "study").mkdir()
+    for leave in (lambda at: at.symlink_to(tmp_path / "other" / name), os.mkfifo):
+        leave(study / name)
+        with pytest.raises(RecordError, match=f"{name} is not a regular file"):
+            Record(folder).adopt([study])
+        (study / name).unlink()
+    assert not Record(folder).counts()
 
 
 def test_earlier_state_directories_count_for_the_data_set_that_paid_for_them(tmp_path, folder):
