@@ -179,13 +179,13 @@ class Masks(Protection):
         return self._identities is not None
 
     async def describe_training(self, task: pb.Task, model: Buffer, layout: Layout) -> tuple[str | float, ...]:
-        """What learners with identity keys confirm to each other."""
+        """What learners with identity keys confirm to each other. The last value is the round."""
         if self._identities is None:
             return ()
         digest = await asyncio.to_thread(model_digest, task.frozen_sha256, model, layout)
         training = task.training
         # The number of steps may differ between learners. `_weight` requires at least one.
-        return digest, training.batch_size, training.learning_rate, training.proximal_mu
+        return digest, training.batch_size, training.learning_rate, training.proximal_mu, task.round
 
     def _statement(self, session: _Session, task: tuple[str | float, ...]) -> str:
         """The settings that all contributors must agree on. By giving learners different ones, a controller could make
@@ -267,8 +267,10 @@ class Masks(Protection):
                 private=f"{clipped} of {len(vector)} values",
             )
         step = () if result.share is None else astuple(result.share.step)
-        terms = json.dumps([self._comparison.for_training, _structure(layout, result)])
-        told = Told(self._statement(session, (*result.trained_from, *step)), terms)
+        # The round decides the learning rate of a schedule. It is among the terms, which earlier learners do not sign.
+        task, number = result.trained_from[:-1], result.trained_from[-1:]
+        terms = json.dumps([self._comparison.for_training, _structure(layout, result), *number])
+        told = Told(self._statement(session, (*task, *step)), terms)
         if (packing := _packing(session.roster, encoder)) is not None:
             vector = packing.pack(masked_values(section))
         session.secrets.mask(vector, self._threads, told, packing is not None)

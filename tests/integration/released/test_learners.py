@@ -166,7 +166,11 @@ def test_a_site_of_the_fourth_release_never_ignores_a_criterion(
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
-async def test_identity_keys_work_with_the_third_release(third_release: Release, earlier: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("which", ["third_release", "fourth_release"])
+async def test_identity_keys_work_with_earlier_releases(
+    which: str, earlier: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    release = request.getfixturevalue(which)
     shutil.copy(LEARNER, tmp_path)
     keys = [Ed25519PrivateKey.generate() for _ in range(3)]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
@@ -181,7 +185,7 @@ async def test_identity_keys_work_with_the_third_release(third_release: Release,
     bundle, processes = tmp_path / "out" / "bundles" / "sites.yaml", []
 
     async def start(is_earlier: bool, *arguments: str) -> None:
-        environment = third_release.environment if is_earlier else None
+        environment = release.environment if is_earlier else None
         processes.append(await asyncio.create_subprocess_exec(*METISFL, *arguments, cwd=tmp_path, env=environment))
 
     try:

@@ -64,6 +64,7 @@ class Story:
 
     model: Any = field(default_factory=lambda: BASE)
     frozen: bytes = b""
+    round: int = 1
     training: dict[str, Any] = field(default_factory=dict)
     masking: dict[str, Any] = field(default_factory=dict)
     joined: dict[str, Any] = field(default_factory=dict)
@@ -108,7 +109,7 @@ class Controller:
         for at in ready:
             site, story = self.sites[at], self.stories[at]
             if story.question is None:
-                task = pb.Task(training=story.training, frozen_sha256=story.frozen)
+                task = pb.Task(round=story.round, training=story.training, frozen_sha256=story.frozen)
                 result = replace(
                     site.result, trained_from=await site.masker.describe_training(task, story.model, LAYOUT)
                 )
@@ -172,6 +173,7 @@ OTHER_TRAININGS = {
     "frozen tensors": Story(frozen=b"other"),
     "batch size": Story(training={"batch_size": 1}),
     "learning rate": Story(training={"learning_rate": 9}),
+    "round of a schedule": Story(round=500),
     "proximal term": Story(training={"proximal_mu": 9}),
     "clipping range": Story(masking={"clipping_range": 9}),
     "clip norm": Story(masking={"clip_norm": 9}),
