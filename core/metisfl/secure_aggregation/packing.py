@@ -180,6 +180,9 @@ _SPREAD = 8
 _FEWEST = 16
 """The sums of smaller tensors vary too much from round to round, and packing them saves nothing."""
 
+_STRIDE = 61
+"""Of many values, the median takes one in this many. It is prime, so that the sample has all columns."""
+
 
 class Magnitude(NamedTuple):
     """Of the 32-bit sum of one tensor."""
@@ -187,16 +190,27 @@ class Magnitude(NamedTuple):
     elements: int
     largest: int
     squares: float
+    lengths: NDArray[np.intp]
+    """About how many values have 0, 1, … 32 binary digits."""
 
     @classmethod
     def of(cls, values: NDArray[np.int32]) -> Magnitude:
         floats = values.astype(np.float32)
-        return cls(len(values), int(np.abs(floats).max(initial=0)), float(np.einsum("i,i", floats, floats)))
+        stride = _STRIDE if len(values) > _STRIDE**2 else 1
+        lengths = stride * np.bincount(np.frexp(floats[::stride])[1], minlength=33)
+        return cls(len(values), int(np.abs(floats).max(initial=0)), float(np.einsum("i,i", floats, floats)), lengths)
 
     @classmethod
     def together(cls, parts: Sequence[Magnitude]) -> Magnitude:
         largest = max((part.largest for part in parts), default=0)
-        return cls(sum(part.elements for part in parts), largest, sum(part.squares for part in parts))
+        lengths = sum((part.lengths for part in parts), np.zeros(33, np.intp))
+        return cls(sum(part.elements for part in parts), largest, sum(part.squares for part in parts), lengths)
+
+    @property
+    def median(self) -> float:
+        """Of the magnitudes other than 0, rounded down to a power of two. Zeros stay exact in 16 bits."""
+        counts = np.cumsum(self.lengths[1:])
+        return 2.0 ** int(np.searchsorted(counts, counts[-1] / 2)) if counts[-1] else math.inf
 
 
 def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = ROOM, *, exact: bool = False) -> Shifts:
@@ -215,7 +229,9 @@ def shifts_after(tensors: Sequence[Magnitude], contributors: int, room: float = 
         needed = room * max(like.largest, min(whole.largest, _SPREAD * rms))
         shift = min(MAX_SHIFT, max(0, math.ceil(math.log2(needed / _HALF_RANGE))))
         # The variance of one rounding is a sixth of the squared step, on average.
-        is_precise = not exact and 2**shift * math.sqrt(contributors / 6) <= MAX_ERROR * rms
+        error = 2**shift * math.sqrt(contributors / 6)
+        # A few large values decide the root mean square. After a packed sum, values that were lost show as one step.
+        is_precise = not exact and error <= MAX_ERROR * rms and max(error, 2 * 2**shift) <= like.median
         return shift if shift == 0 or is_precise else WIDE
 
     shifts = tuple(map(shift_of, tensors))

@@ -127,6 +127,16 @@ def test_tensors_that_would_be_imprecise_or_are_tiny_stay_wide() -> None:
     assert [shift == WIDE for shift in shifts] == [False, True, True, True]
 
 
+@pytest.mark.parametrize("size", [40, 4000])
+@pytest.mark.parametrize("was_packed", [False, True])
+def test_a_tensor_stays_wide_if_a_few_large_values_would_drown_the_others(size: int, was_packed: bool) -> None:
+    parts = np.random.default_rng(0).normal(0, 1e3, (3, size)).round().astype(np.int64)
+    parts[:, ::40] = 10**7
+    total = summed(one_tensor(size, 14), parts) if was_packed else parts.sum(axis=0)
+    assert shifts_after(magnitudes(total), 3) == ()
+    assert shifts_after(magnitudes(np.where(total > 10**7, total, 0)), 3) == (14,)
+
+
 def test_a_tensor_that_has_not_changed_gets_the_room_of_the_model() -> None:
     usual = np.random.default_rng(0).normal(0, 1e5, 1000)
     first, second = shifts_after(magnitudes(usual, np.zeros(50)), 10)
