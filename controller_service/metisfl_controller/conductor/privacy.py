@@ -190,6 +190,8 @@ class PrivacyAccount:
             return
         self._spenders.reported(learner, report.privacy.epsilon)
         spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences), report.privacy.order or None)
+        if self.shared is not None:
+            self.shared.reported(spent)
         if not self.spent.covers(spent):
             self._set(self.spent.at_least(spent))
             if not self._saving:

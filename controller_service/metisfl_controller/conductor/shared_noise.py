@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from metisfl.differential_privacy.accountant import epsilon_of
+from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl.differential_privacy.budget import BudgetSpentError
 from metisfl.differential_privacy.shares import statistics_cost
 from metisfl.federation.shared_steps import shared_step
@@ -16,7 +16,10 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
-from metisfl_controller.state.privacy import Spent
+from metisfl_controller.state.privacy import SharedCost, Spent
+
+_ROUNDING = 1e-3
+"""A difference of less than this fraction of a step is a rounding error."""
 
 
 class SharedSteps:
@@ -29,15 +32,16 @@ class SharedSteps:
         self._background = background
         self._steps: dict[tuple[int, int], SharedStep] = {}
         """Of the current round, by the base version and the attempt of their tasks."""
-        self._cost = committed.store.spent_without_masks
-        if spec.table is not None and spec.table.is_private and not self._cost.any():
+        self._cost = committed.store.shared_cost
+        if spec.table is not None and spec.table.is_private and not self._cost.with_masks.any():
             with suppress(BudgetSpentError):
-                self._cost = statistics_cost(float(spec.differential_privacy.epsilon), self._delta)
+                cost = statistics_cost(float(spec.differential_privacy.epsilon), self._delta)
+                self._cost = SharedCost(cost, cost)
 
     @property
     def epsilon_without_masks(self) -> float:
         """An upper bound: it counts every sum that was begun, and a learner sends at most one share for each."""
-        return epsilon_of(self._cost, self._delta)
+        return epsilon_of(self._cost.without_masks, self._delta)
 
     def of(self, task: TaskId, spec: FederationSpec, spent: Spent, examples: Callable[[], int]) -> SharedStep:
         """`spec`: the current one. `examples`: counts those of the round's participants."""
@@ -45,10 +49,26 @@ class SharedSteps:
         if key not in self._steps:
             step = shared_step(spec, examples(), task.base_version + 1, spent.divergences, spent.order)
             self._steps = {each: known for each, known in self._steps.items() if each[0] == key[0]} | {key: step}
-            self._cost = cost = self._cost + step.cost_without_masks
-            store = self._committed.store
-            self._background.start(self._committed.in_store(lambda: store.privacy.write_without_masks(cost)))
+            self._count(step, 1)
         return self._steps[key]
+
+    def reported(self, spent: Spent) -> None:
+        """A learner that has spent more than all known sums cost took part in others, which an older backup lacks.
+        They count as steps like the latest one."""
+        if not self._steps:
+            return
+        *_, step = self._steps.values()
+        known, one = self._cost.with_masks[0], divergences(step.sampling_rate, step.noise_multiplier, 1)[0]
+        if one > 0 and (unknown := (spent.divergences[0] - known) / one) > _ROUNDING:
+            self._count(step, unknown)
+
+    def _count(self, step: SharedStep, times: float) -> None:
+        self._cost = cost = SharedCost(
+            self._cost.with_masks + times * divergences(step.sampling_rate, step.noise_multiplier, 1),
+            self._cost.without_masks + times * step.cost_without_masks,
+        )
+        store = self._committed.store
+        self._background.start(self._committed.in_store(lambda: store.privacy.write_shared_cost(cost)))
 
 
 def shared_sum(reports: Collection[TrainingReport]) -> SharedSum:

@@ -30,6 +30,14 @@ class Spent:
 
 
 @dataclass(frozen=True)
+class SharedCost:
+    """With shared noise: the cost of all sums that were begun, and their cost if single updates are read."""
+
+    with_masks: Divergences = field(default_factory=as_divergences)
+    without_masks: Divergences = field(default_factory=as_divergences)
+
+
+@dataclass(frozen=True)
 class Spender:
     """A learner with its own budget."""
 
@@ -73,14 +81,14 @@ class PrivacyTable:
         ).fetchone()
         return Spent() if row is None else Spent(float(row[0]), as_divergences(json.loads(str(row[1]))), row[2])
 
-    def without_masks(self) -> Divergences:
-        """With shared noise: what the steps have cost if single updates are read. Raises ValueError."""
-        row = self._database.execute("SELECT divergences FROM privacy_without_masks").fetchone()
-        return as_divergences(json.loads(str(row[0])) if row else ())
+    def shared_cost(self) -> SharedCost:
+        """Raises ValueError if the row is damaged."""
+        row = self._database.execute("SELECT with_masks, divergences FROM privacy_without_masks").fetchone()
+        return SharedCost(*(as_divergences(json.loads(str(text))) for text in row or ()))
 
-    def write_without_masks(self, divergences: Divergences) -> None:
-        text = json.dumps(divergences.tolist())
-        self._database.execute("INSERT OR REPLACE INTO privacy_without_masks VALUES (1, ?)", (text,))
+    def write_shared_cost(self, cost: SharedCost) -> None:
+        texts = json.dumps(cost.without_masks.tolist()), json.dumps(cost.with_masks.tolist())
+        self._database.execute("INSERT OR REPLACE INTO privacy_without_masks VALUES (1, ?, ?)", texts)
 
     def epsilons(self, first: int = 0) -> Mapping[int, float]:
         """For each version from `first` on, the ε that had been spent when it was committed; empty without

@@ -198,10 +198,11 @@ CREATE TABLE IF NOT EXISTS privacy_spenders (
   PRIMARY KEY (uid, learner)
 );
 
--- With shared noise: the Rényi divergences of single updates, as JSON. It has one row.
+-- With shared noise: the Rényi divergences of single updates, and of the sums that this counts, as JSON. It has one row.
 CREATE TABLE IF NOT EXISTS privacy_without_masks (
   id          INTEGER PRIMARY KEY CHECK (id = 1),
-  divergences TEXT NOT NULL
+  divergences TEXT NOT NULL,
+  with_masks  TEXT NOT NULL
 );
 
 -- How learners hold out the rows of spec.table: see `state/splits.py`.

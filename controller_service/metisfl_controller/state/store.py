@@ -149,7 +149,7 @@ class Store:
         self.privacy = PrivacyTable(self._database)
         self.spent_before = self.privacy.newest()
         """The privacy that had been spent when this controller started."""
-        self.spent_without_masks = self.privacy.without_masks()
+        self.shared_cost = self.privacy.shared_cost()
         self._masked_sums = MaskedSums(self._database, self.directory)
         self.spenders = SpenderTable(self._database, uid)
         self.splits = SplitTable(self._database)

@@ -1,5 +1,7 @@
 """Shared noise with real controllers and sessions in this process."""
 
+import shutil
+
 import numpy as np
 import pytest
 import safetensors.numpy
@@ -82,6 +84,20 @@ async def test_a_sum_that_wraps_is_repeated_with_new_noise_and_paid_for_again(tm
     assert safetensors.numpy.load_file(file)["w"][0] == pytest.approx(-2 * 3 * 20_000 * 2 * 0.5 / 50, abs=1)
     paid = [epsilon_of(divergences(50 / 120, noise, ROUNDS + 1), 1e-5) for noise in (2, np.sqrt(2))]
     assert [status["privacy"]["epsilon"], status["privacy"]["epsilonWithoutMasks"]] == pytest.approx(paid, rel=1e-4)
+
+
+async def test_steps_that_an_older_backup_lacks_count_without_masks_too(tmp_path):
+    document, state = shared(3), tmp_path / "state"
+    document["spec"]["privacy"]["differentialPrivacy"] |= {"epsilon": "100", "noiseMultiplier": "2"}
+    await run(tmp_path, document, [])
+    shutil.copytree(state, tmp_path / "backup")
+    await run(tmp_path, document, [Zero] * 3)
+    shutil.rmtree(state)
+    shutil.copytree(tmp_path / "backup", state)
+    for learners in ([Zero] * 3, []):
+        privacy = (await run(tmp_path, document, learners))[0]["privacy"]
+        paid = [epsilon_of(divergences(50 / 120, noise, 2 * ROUNDS), 1e-5) for noise in (2, np.sqrt(2))]
+        assert [privacy["epsilon"], privacy["epsilonWithoutMasks"]] == pytest.approx(paid, rel=1e-4)
 
 
 @pytest.mark.parametrize("before", [False, True])
