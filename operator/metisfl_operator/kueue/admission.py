@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
 
@@ -25,6 +25,7 @@ from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest, Owner
 
 LABEL_PRIORITY = f"{KUEUE}/priority-class"
+_LABEL_TIME_LIMIT = f"{KUEUE}/max-exec-time-seconds"
 
 _log = logging.getLogger(__name__)
 
@@ -55,6 +56,7 @@ class Gate:
     observed: Observed
     pod_sets: Callable[[], list[Manifest]]
     now: datetime
+    _ignored_labels: list[str] = field(default_factory=list, init=False)
 
     def admission(
         self, stage: Lifecycle, obstacles: Sequence[Problem], *, complete: bool, continuing: bool
@@ -68,7 +70,9 @@ class Gate:
             was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
             if was_queued and self._workload is not None:
                 self.kube.delete(self._workload.manifest)
-            return Admission()
+            # The condition stays, because the start deadline counts from the time at which it became false.
+            left = Judgement(False, Reason.NO_QUOTA_NEEDED, f"The label {LABEL_QUEUE} was removed")
+            return Admission(left if was_queued else None)
         if not self.kube.serves(WORKLOAD):
             return self._ignored("this cluster does not have Kueue 0.15 or later")
         if stored is None and stage.learners_run and self._has_started and not continuing and not self._workload:
@@ -86,6 +90,12 @@ class Gate:
             if isinstance(error, KubeError) and error.code not in (400, 403, 422):
                 raise
             return Admission(Judgement(stage.learners_run, Reason.QUEUE_UNUSABLE, self._told(str(error))), placement)
+
+    def ignored_labels(self) -> list[str]:
+        """A warning for each of Kueue's labels that had no effect in `admission`."""
+        limit = f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds"
+        found = [limit] * (_LABEL_TIME_LIMIT in self._labels) + self._ignored_labels
+        return [f"{Reason.LABEL_IGNORED}: {each}" for each in found]
 
     def _admit(self, placement: Placement) -> Admission:
         pod_sets, workload = self.pod_sets(), self._workload
@@ -169,15 +179,17 @@ class Gate:
 
     def _follow_priority(self, workload: Workload, pod_sets: list[Manifest]) -> None:
         """While quota is reserved, Kueue only lets one WorkloadPriorityClass replace another."""
-        reference = workload.spec.get("priorityClassRef", {})
-        before, label = (
-            reference["name"] if reference.get("group") == KUEUE else "",
-            self._labels.get(LABEL_PRIORITY, ""),
-        )
-        if before == label or (workload.has_quota and not (before and label)):
+        reference, label = workload.spec.get("priorityClassRef", {}), self._labels.get(LABEL_PRIORITY, "")
+        before = reference["name"] if reference.get("group") == KUEUE else ""
+        if before == label:
             return
-        # A mistake in the label must not stop pods that were admitted.
-        if not workload.has_quota or self.kube.get("WorkloadPriorityClass", "", label):
+        stays = f"the priority stays {workload.spec.get('priority', 0)}, because"
+        if workload.has_quota and not (before and label):
+            self._ignored_labels.append(f"{stays} {LABEL_PRIORITY} cannot be added or removed while quota is reserved")
+        elif workload.has_quota and not self.kube.get("WorkloadPriorityClass", "", label):
+            # A mistake in the label must not stop pods that were admitted.
+            self._ignored_labels.append(f"{stays} there is no WorkloadPriorityClass {label}")
+        else:
             self._write(
                 self.kube.overwrite, workload.patch(spec={"priorityClassRef": None, **self._priority(pod_sets)})
             )

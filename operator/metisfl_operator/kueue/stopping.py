@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from metisfl.spec import KIND
 from metisfl.spec.status import ConditionType
 from metisfl_operator import names
 from metisfl_operator.kube import Kube
 from metisfl_operator.kueue.placement import LABEL_QUOTA
+from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import owned_by, read_status
 from metisfl_operator.resources.metadata import Owner
-
-_LOST_AFTER = timedelta(seconds=60)
-"""A pod that exists for this long after its grace period no longer counts, as its node may never report again."""
 
 _LEARNERS = f",{names.LABEL_COMPONENT}={names.LEARNER}"
 
@@ -41,5 +39,4 @@ def has_stopped(kube: Kube, owner: Owner, now: datetime, *, only_learners: bool 
     for each in kube.search("StatefulSet", owner.namespace, selector):
         if each["spec"]["replicas"] or each["status"].get("observedGeneration", 0) < each["metadata"]["generation"]:
             return False
-    ends = [pod["metadata"].get("deletionTimestamp") for pod in kube.search("Pod", owner.namespace, selector)]
-    return all(end and now > datetime.fromisoformat(end) + _LOST_AFTER for end in ends)
+    return all(pods.not_terminated(pod, now) for pod in kube.search("Pod", owner.namespace, selector))

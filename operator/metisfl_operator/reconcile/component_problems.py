@@ -37,7 +37,11 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
             continue
         problem = evicted.get(pods.name_of(pod))
         if problem is None and learner not in at_work:
-            problem = pods.pod_problem(pod, observed.events_of(pod)) or pods.not_scheduled(pod, situation.now)
+            problem = (
+                pods.pod_problem(pod, observed.events_of(pod))
+                or pods.not_scheduled(pod, situation.now)
+                or pods.not_terminated(pod, situation.now)
+            )
         if problem:
             with_problems.add(learner)
         found.append(problem)

@@ -24,7 +24,7 @@ from metisfl_operator.reconcile.situation import Situation
 _SHOWN_CAUSES = 5
 _SHOWN_WARNINGS = 20
 _NO_PROBLEM = (Reason.STARTING, Reason.ALL_CONNECTED, Reason.WAITING_FOR_SITES, Reason.SITES_AWAY)
-_OWN_WARNINGS = (f"{Reason.EVICTED} ", f"{Reason.QUEUE_IGNORED}:")
+_OWN_WARNINGS = (f"{Reason.EVICTED} ", f"{Reason.QUEUE_IGNORED}:", f"{Reason.LABEL_IGNORED}:")
 _BEFORE_TRAINING = (FederationState.WAITING_FOR_LEARNERS, FederationState.INITIALISING)
 
 
@@ -227,7 +227,7 @@ def _warnings(situation: Situation) -> list[Condition]:
     else:
         more = f": metisfl ui {situation.owner.name}"
         lines = shortened(warning_lines(situation.document.warnings), _SHOWN_WARNINGS, more)
-    lines += eviction_warnings(situation)
+    lines += [*eviction_warnings(situation), *situation.ignored_labels]
     if situation.queued and situation.queued.reason == Reason.QUEUE_IGNORED:
         lines.append(f"{Reason.QUEUE_IGNORED}: {situation.queued.message}")
     reported = Judgement(True, Reason.WARNINGS_REPORTED, "\n".join(lines))

@@ -109,9 +109,8 @@ def _evictions(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifes
     }
     return [
         event
-        for event in (
-            kube.list("Event", owner.namespace, fields="reason=Evicted,involvedObject.kind=Pod") if running else ()
-        )
+        for reason in (("Evicted", "Preempted") if running else ())
+        for event in kube.list("Event", owner.namespace, fields=f"reason={reason},involvedObject.kind=Pod")
         if event["involvedObject"]["name"].rpartition("-")[0] in running
         and event["metadata"]["creationTimestamp"] >= owner.created
     ]

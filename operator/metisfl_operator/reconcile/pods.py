@@ -28,11 +28,18 @@ _WAITING = {
     "RunContainerError": Reason.CONTAINER_CONFIG_INVALID,
 }
 # Events that explain why a container has not been created.
-_VOLUME_EVENTS = {"FailedMount", "FailedAttachVolume"}
+_SETUP_EVENTS = {
+    "FailedMount": Reason.VOLUME_UNAVAILABLE,
+    "FailedAttachVolume": Reason.VOLUME_UNAVAILABLE,
+    "FailedCreatePodSandBox": Reason.SANDBOX_FAILED,
+    "NetworkNotReady": Reason.SANDBOX_FAILED,
+}
 _REJECTION_EVENTS = {"FailedCreate"}
-_VOLUME_PATIENCE = timedelta(seconds=10)
-"""How long mounting a volume must fail before it is reported. On a busy node, the first attempt often fails."""
+_SETUP_PATIENCE = timedelta(seconds=10)
+"""How long setting up a pod must fail before it is reported. On a busy node, the first attempt often fails."""
 _SCHEDULER_PATIENCE = timedelta(seconds=30)
+_LOST_AFTER = timedelta(seconds=60)
+"""If a pod exists for this long after its grace period, its node may never report again."""
 _MAX_WORDS = 600
 
 
@@ -81,8 +88,8 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
         found = _of_container(pod, status)
         if found:
             return found
-    if not _runs(pod):
-        return _of_volumes(pod, [event for event in events if event.get("reason") in _VOLUME_EVENTS])
+    if not _runs(pod) and not _runs(pod, "initContainerStatuses"):
+        return _of_setup(pod, [event for event in events if event.get("reason") in _SETUP_EVENTS])
     return None
 
 
@@ -101,6 +108,16 @@ def not_scheduled(pod: Manifest, now: datetime) -> Problem | None:
     return _container_problem(
         pod, Reason.NOT_SCHEDULED, f"the scheduler {scheduler} has not looked at it; does it run?"
     )
+
+
+def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
+    """The problem of a deleted pod that stays. Its StatefulSet waits for it, and reports no error."""
+    meta = pod["metadata"]
+    if "deletionTimestamp" not in meta or now <= datetime.fromisoformat(meta["deletionTimestamp"]) + _LOST_AFTER:
+        return None
+    if finalizers := meta.get("finalizers"):
+        return _container_problem(pod, Reason.NOT_TERMINATED, f"its deletion waits for {', '.join(finalizers)}")
+    return _container_problem(pod, Reason.NOT_TERMINATED, f"node {pod.get('spec', {}).get('nodeName')} does not end it")
 
 
 def workload_rejection(workload: Manifest, events: Iterable[Manifest]) -> Problem | None:
@@ -142,15 +159,15 @@ def _last_output(log: str) -> str:
     return words
 
 
-def _of_volumes(pod: Manifest, failures: list[Manifest]) -> Problem | None:
-    """Volumes that failed to mount for at least `_VOLUME_PATIENCE`, with the latest message. Measured between the first
+def _of_setup(pod: Manifest, failures: list[Manifest]) -> Problem | None:
+    """A setup that has failed for at least `_SETUP_PATIENCE`, with the latest message. Measured between the first
     and the last failure, because after the last one the pod may be pulling its image, which can take long."""
     if not failures:
         return None
     latest = max(failures, key=last_seen)
-    if last_seen(latest) - min(map(_first_seen, failures)) < _VOLUME_PATIENCE:
+    if last_seen(latest) - min(map(_first_seen, failures)) < _SETUP_PATIENCE:
         return None
-    return _container_problem(pod, Reason.VOLUME_UNAVAILABLE, latest.get("message", ""))
+    return _container_problem(pod, _SETUP_EVENTS[latest["reason"]], latest.get("message", ""))
 
 
 def _first_seen(event: Manifest) -> datetime:
@@ -164,8 +181,8 @@ def last_seen(event: Manifest) -> datetime:
     return datetime.fromisoformat(last) if last else _first_seen(event)
 
 
-def _runs(pod: Manifest) -> bool:
-    return any("running" in status.get("state", {}) for status in pod.get("status", {}).get("containerStatuses", []))
+def _runs(pod: Manifest, containers: str = "containerStatuses") -> bool:
+    return any("running" in status.get("state", {}) for status in pod.get("status", {}).get(containers, []))
 
 
 def _exit_reason(pod: Manifest, container: Manifest, code: int) -> Reason:

@@ -147,7 +147,9 @@ class Reconciler:
     def _reconcile(
         self, owner: Owner, manifest: Manifest, federation: Federation, observed: Observed, previous: FederationStatus
     ) -> FederationStatus:
-        previous = start_deadline.checked(federation, observed.document, previous, self.now())
+        # A controller that is only busy may have begun its first round while the operator was away.
+        if not self._keeps_status(owner, observed, previous):
+            previous = start_deadline.checked(federation, observed.document, previous, self.now())
         if start_deadline.has_passed(previous):
             observed = replace(observed, document=None, address=None, no_answer="")
         pods = rollout(self.kube, owner, federation, observed, previous, self.now())
@@ -157,6 +159,7 @@ class Reconciler:
         if start_deadline.has_passed(previous) and stage is not Lifecycle.SUSPENDED:
             stage = Lifecycle.NOT_STARTED
         wanted, refused, admission = Desired([], 0, {}), [], Admission()
+        ignored_labels: list[str] = []
         if stage.learners_run and (waiting := earlier_model_problem(self.kube, owner, federation, observed, previous)):
             pods, refused = replace(pods, held=True), [waiting]
         if stage.learners_run and (missing := model_key_problem(self.kube, owner, federation)):
@@ -174,6 +177,7 @@ class Reconciler:
             gate = Gate(self.kube, owner, manifest, observed, needs, self.now())
             obstacles, complete = refused if pods.held else [], bool(ending and ending.complete)
             admission = gate.admission(stage, obstacles, complete=complete, continuing=pods.continuing)
+            ignored_labels = gate.ignored_labels()
             stage = Lifecycle.QUEUED if admission.waits else stage
             if not stage.learners_run:
                 keep_logs(self.kube, owner, observed)
@@ -196,6 +200,7 @@ class Reconciler:
             refused,
             wanted.short_of_partitions,
             admission.queued,
+            ignored_labels,
         )
         return previous if self._keeps_status(owner, observed, previous) else status_of(situation)
 

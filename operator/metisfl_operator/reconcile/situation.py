@@ -34,6 +34,8 @@ class Situation:
     short_of_partitions: dict[str, int] = field(default_factory=dict)
     queued: Judgement | None = None
     """The condition Queued, if the federation names a queue."""
+    ignored_labels: list[str] = field(default_factory=list)
+    """Warnings about labels of Kueue."""
 
     @property
     def document(self) -> FederationDocument | None:

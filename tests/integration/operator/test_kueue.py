@@ -270,6 +270,43 @@ class TestWithKueue:
         queue.until(lambda: queue.space.find("pods", "demo-b-0"), "the pods start")
         assert queue.space.get("pods", "demo-b-0")["metadata"]["annotations"] == {"request": "r-1"}
 
+    def test_labels_without_an_effect_cause_warnings(self, queue, world):
+        queue.start()
+        queue.label(PRIORITY, "high")
+        queue.label("kueue.x-k8s.io/max-exec-time-seconds", "60")
+        queue.reconcile()
+        limit, priority = world.condition("Warnings")[2].splitlines()
+        assert limit.startswith("LabelIgnored: kueue.x-k8s.io/max-exec-time-seconds has no effect")
+        assert priority.startswith(f"LabelIgnored: the priority stays 0, because {PRIORITY} cannot be added")
+        queue.says(Evicted=("True", "Preempted"))
+        queue.end_pods()
+        queue.until(lambda: queue.workload["spec"]["priority"] == 100, "the priority follows the label")
+        queue.run()
+        assert world.condition("Warnings")[2] == limit
+        queue.label(PRIORITY, "hihg")
+        queue.reconcile()
+        assert world.condition("Warnings")[2].endswith("stays 100, because there is no WorkloadPriorityClass hihg")
+
+    @pytest.mark.parametrize("way_out", ["admission", "label"])
+    def test_time_in_the_queue_does_not_count_towards_the_start_deadline(self, installed, world, way_out):
+        queue = Queue(world, restarts=True)
+        queue.federate(startDeadlineSeconds=100)
+        queue.reconcile()
+        world.later(500)
+        queue.reconcile()
+        if way_out == "admission":
+            queue.admit()
+        else:
+            queue.label(QUEUE, None)
+        for seconds, reason in ((0, "NotFailed"), (80, "NotFailed"), (0, "StartDeadlineExceeded")):
+            world.later(seconds)
+            queue.reconcile()
+            assert world.condition("Failed")[1] == reason
+        queue.until(lambda: not any(map(has_quota, queue.workloads())), "the quota is freed")
+        world.edit(retryRequestedAt="1")
+        queue.until(lambda: world.condition("Failed")[1] == "NotFailed", "it is tried again")
+        assert world.condition("Queued")[0] == str(way_out == "admission")
+
     def test_no_quota_is_taken_from_the_federation_that_has_the_initial_model(self, queue, world):
         queue.space.create("federations", FEDERATION | {"metadata": {"name": "earlier", "labels": {QUEUE: "team"}}})
         queue.reconcile()

@@ -1,5 +1,6 @@
 """Each wait has a cause in the status, and spec.startDeadlineSeconds ends it."""
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -8,17 +9,46 @@ from metisfl.api import FederationState, LearnerDocument, RoundProgress
 from tests.integration.operator.world import PODS
 
 
-def test_a_learner_that_is_evicted_again_and_again_is_a_problem(world):
+@pytest.mark.parametrize("cause", ["Evicted", "Preempted"])
+def test_a_learner_that_is_evicted_again_and_again_is_a_problem(world, cause):
     world.start()
     for uid in ("first", "second"):
         pod = {"kind": "Pod", "name": "demo-a-1", "namespace": world.space.name, "uid": uid}
-        said = {"reason": "Evicted", "type": "Warning", "message": "Pod ephemeral local storage usage exceeds 20Mi."}
+        said = {"reason": cause, "type": "Warning", "message": "Pod ephemeral local storage usage exceeds 20Mi."}
         world.space.create("events", {"metadata": {"name": uid}, "involvedObject": pod, **said})
     for began, reason in ((world.clock[0], "Evicted"), (datetime(2100, 1, 1, tzinfo=UTC), "Training")):
         world.controller.says(FederationState.TRAINING, round=RoundProgress(number=1, started_at=began))
         world.reconcile()
         assert world.condition("Progressing")[1] == reason
         assert world.condition("Warnings")[2].startswith("Evicted (demo-a-1): evicted 2 times: Pod ephemeral")
+
+
+def test_a_pod_that_its_node_does_not_end_is_named(world):
+    world.start()
+    world.space.patch("pods", "demo-controller-0", {"metadata": {"finalizers": ["example.test/stopping"]}})
+    world.space.delete("pods", "demo-controller-0")
+    meta = world.space.get("pods", "demo-controller-0")["metadata"]
+    world.clock[0] = datetime.fromisoformat(meta["deletionTimestamp"])
+    for seconds, reason in ((0, "Starting"), (61, "NotTerminated")):
+        world.later(seconds)
+        world.reconcile()
+        assert world.condition("ControllerAvailable")[1] == reason
+    assert "example.test/stopping" in world.condition("Progressing")[2]
+    world.space.patch("pods", "demo-controller-0", {"metadata": {"finalizers": None}})
+
+
+def test_one_missed_answer_after_a_restart_of_the_operator_does_not_exceed_the_start_deadline(world):
+    world.federate(startDeadlineSeconds=100)
+    world.reconcile()
+    world.space.pods(*PODS)
+    world.space.pod_runs("demo-controller-0")
+    world.later(5000)
+    world.reconciler = replace(world.reconciler)
+    world.reconcile()
+    world.controller.says(FederationState.TRAINING, start_time=world.clock[0])
+    world.later()
+    world.reconcile()
+    assert world.condition("Progressing")[:2] == ("True", "Training")
 
 
 def test_a_scheduler_that_does_not_run_is_named(world):

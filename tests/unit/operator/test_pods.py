@@ -152,6 +152,21 @@ def test_a_volume_that_is_late_is_no_trouble(last: str) -> None:
     assert pod_problem(pod(**CREATING), [failed_mount("00:00", last)]) is None
 
 
+@pytest.mark.parametrize("reason", ["FailedCreatePodSandBox", "NetworkNotReady"])
+def test_a_pod_that_its_node_cannot_set_up(reason: str) -> None:
+    event = {**failed_mount("00:00", "00:15", "no IP addresses available"), "reason": reason}
+    found = pod_problem(pod(**CREATING), [event])
+    assert found is not None
+    assert (found.reason, found.message) == (Reason.SANDBOX_FAILED, "demo-a-0: no IP addresses available")
+    installing = [{"name": "requirements", "state": {"running": {}}}]
+    assert pod_problem(pod(**CREATING, initContainerStatuses=installing), [event]) is None
+
+
+def test_old_mount_failures_are_no_problem_while_an_init_container_runs() -> None:
+    installing = [{"name": "requirements", "state": {"running": {}}}]
+    assert pod_problem(pod(**CREATING, initContainerStatuses=installing), [failed_mount("00:00", "00:15")]) is None
+
+
 def test_failures_in_other_words_are_about_the_same_volume() -> None:
     attached = {**failed_mount("00:00", "00:00", "Multi-Attach error"), "reason": "FailedAttachVolume"}
     found = pod_problem(pod(**CREATING), [failed_mount("02:03", "02:03", "timed out"), attached])
