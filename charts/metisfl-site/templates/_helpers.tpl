@@ -123,6 +123,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- with $old.policy -}}
 {{- $lost = print $lost (include "site.lostFields" (dict "old" (dict "policy" .) "new" $new "path" $path)) -}}
 {{- end -}}
+{{- if and $old.identity (not $new.identity) -}}
+{{- $lost = printf "%s %s.identity" $lost $path -}}
+{{- end -}}
 {{- range $key, $default := dict "shareMetrics" true "shareSums" true "shareErrors" false -}}
 {{- if and (not (dig $key $default $old)) (dig $key $default $new) -}}
 {{- $lost = printf "%s %s.%s=false" $lost $path $key -}}

@@ -56,6 +56,9 @@ def standing(**dataset: Any) -> dict[str, Any]:
 
 
 def test_an_upgrade_does_not_drop_the_limits_of_a_standing_site(helm: Config, namespace: Any) -> None:
+    helm.install(SITE, "keys", standing(identity={"key": "key", "peers": "peers"}), namespace=namespace.name)
+    with pytest.raises(HelmError, match=r"removes site.spec.datasets.tumours.identity\. "):
+        helm.upgrade(SITE, "keys", standing())
     policy = {"minExamples": 50, "table": {"minCount": 11}, "parameters": {"a": ["1"], "b": ["2"]}}
     helm.install(SITE, "clinic", standing(policy=policy, shareSums=False), namespace=namespace.name)
     for values, lost in (
