@@ -51,17 +51,19 @@ class WatchedFederation:
     quiet: bool
     """Suspended, ended, or waiting for its spec to be corrected, so nothing changes without an event."""
     state: str = "waiting"
-    """One of STATES."""
+    """One of STATES, or empty if the federation has another manager."""
     queued: str = ""
     """Why it waits in a queue, as the reason of that condition."""
 
 
 def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
     generation = manifest["metadata"].get("generation", 0)
+    if not is_ours(dict(manifest)):
+        return WatchedFederation(generation, quiet=True, state="")
     status = read_status(dict(manifest))
     current = [c for c in status.conditions if c.observed_generation == generation]
     ended = set(_ENDS.values())
-    quiet = not is_ours(dict(manifest)) or any(
+    quiet = any(
         (c.type in ended and c.status == ConditionStatus.TRUE) or c.reason == Reason.INVALID_SPEC for c in current
     )
     # Neither a preemption nor the end of a group's pods causes an event, and others may be waiting for the quota.

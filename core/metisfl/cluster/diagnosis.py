@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from metisfl.api import FederationDocument, LearnerDocument
-from metisfl.cluster.formatting import condition, details, holds, since
+from metisfl.cluster.formatting import condition, details, holds, other_manager, since
 from metisfl.exits import POLICY_REFUSAL
 from metisfl.text import shortened
 
@@ -32,6 +32,8 @@ ADVICE: Mapping[str, str] = {
     "NotScheduled": "check schedulerName, or ask whoever manages the scheduler or the gate that the message names",
     "Evicted": "raise the request and the limit of the resource that the message names, such as ephemeral-storage; "
     "if the pod was preempted, set priorityClassName",
+    "RejectedByNode": "correct what the message names, or ask whoever manages the node and its device plugins",
+    "PodNotReady": "check the node or the readiness gate that the message names",
     "NotTerminated": "check the node or the finalizer that the message names; if the node is gone for good, delete it",
     "SandboxFailed": "check runtimeClassName, or ask whoever manages the network of the pod's node",
     "Queued": "wait for quota, or correct what the message names; see: kubectl get localqueues,workloads -n NS",
@@ -89,7 +91,9 @@ class Findings:
 def diagnosis(found: Findings, now: datetime) -> list[str]:
     """Lines for a terminal: the state, the problems, what to do, and all details behind them."""
     lines = [*details(found.federation), ""]
-    below = [Findings(group) for group in found.groups]
+    # Groups are suspended as long as their parent waits, which says nothing about them.
+    waits = holds(found.federation, "Queued") or holds(found.federation, "Suspended")
+    below = [Findings(group) for group in found.groups if not (waits and holds(group, "Suspended"))]
     own = _problems(found)
     # The parent's conditions already quote one problem of each group.
     of_groups = [
@@ -130,8 +134,12 @@ def _conditions_with_problems(found: Findings) -> list[Json]:
     return [c for c in conditions if c.get("status") == "False" and c.get("reason") in ADVICE]
 
 
+def _is_unprocessed(found: Findings) -> bool:
+    return not found.federation.get("status", {}).get("conditions") and not other_manager(found.federation)
+
+
 def _problems(found: Findings) -> list[str]:
-    if not found.federation.get("status", {}).get("conditions"):
+    if _is_unprocessed(found):
         return ["The operator has not processed this federation: it is not running, or does not serve this namespace."]
     told: dict[str, str] = {}
     for each in _conditions_with_problems(found):
@@ -141,7 +149,7 @@ def _problems(found: Findings) -> list[str]:
 
 def _advice(found: Findings) -> list[str]:
     meta = found.federation["metadata"]
-    if not found.federation.get("status", {}).get("conditions"):
+    if _is_unprocessed(found):
         return [
             "kubectl get pods -A -l app.kubernetes.io/name=metisfl-operator",
             "metisfl install | kubectl apply -f -",

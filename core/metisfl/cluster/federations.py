@@ -54,8 +54,13 @@ def groups(cluster: Cluster, parent: Json) -> list[Json]:
 
 def suspend(cluster: Cluster, name: str, suspended: bool) -> bool:
     """Set spec.suspend. Returns whether that changed anything. Raises ClusterError."""
-    if federation(cluster, name)["spec"].get("suspend", False) is suspended:
+    spec = federation(cluster, name)["spec"]
+    if spec.get("suspend", False) is suspended:
         return False
+    parent = spec.get("parent", {}).get("federation")
+    if parent and not suspended and holds(federation(cluster, parent), "Queued"):
+        # Its pods would run outside of the quota until the operator suspends it again.
+        raise ClusterError(f"'{name}' is a group, which waits with its parent: metisfl status {parent}")
     _edit(cluster, name, {"suspend": suspended})
     return True
 

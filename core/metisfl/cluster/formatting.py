@@ -9,6 +9,7 @@ from typing import Any
 from metisfl.display.columns import in_columns
 from metisfl.display.formatting import duration
 from metisfl.federation.groups import group_name
+from metisfl.spec.federation import MANAGER
 from metisfl.spec.kinds import kind_of
 
 Json = Mapping[str, Any]
@@ -46,7 +47,16 @@ def main_condition(federation: Json) -> str:
         if found.get("status") == wanted:
             label = kind if wanted == "True" else f"{kind} is False"
             return ": ".join(filter(None, [label, found.get("reason"), found.get("message")]))
-    return "starting" if federation.get("status", {}).get("conditions") else "no status yet: is the operator running?"
+    if federation.get("status", {}).get("conditions"):
+        return "starting"
+    manager = other_manager(federation)
+    return f"no status yet: {f'spec.managedBy assigns it to {manager}' if manager else 'is the operator running?'}"
+
+
+def other_manager(federation: Json) -> str:
+    """The value of `spec.managedBy`; empty if it names the operator."""
+    manager: str = federation.get("spec", {}).get("managedBy", MANAGER)
+    return "" if manager == MANAGER else manager
 
 
 def state(federation: Json) -> str:

@@ -9,6 +9,7 @@ from datetime import datetime
 from functools import cached_property
 
 from metisfl.federation.names import LABEL_QUEUE
+from metisfl.spec.pods import pods_of
 from metisfl.spec.status import ConditionType
 from metisfl_operator import names
 from metisfl_operator.kube import Kube, KubeError
@@ -93,8 +94,15 @@ class Gate:
 
     def ignored_labels(self) -> list[str]:
         """A warning for each of Kueue's labels that had no effect in `admission`."""
-        limit = f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds"
-        found = [limit] * (_LABEL_TIME_LIMIT in self._labels) + self._ignored_labels
+        found = [*self._ignored_labels]
+        if _LABEL_TIME_LIMIT in self._labels:
+            found.insert(0, f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds")
+        if LABEL_PRIORITY in self._labels and not self._queue:
+            found.append(f"{LABEL_PRIORITY} has no effect without {LABEL_QUEUE}")
+        for part in ("podLabels", "podAnnotations"):
+            keys = {key for pod in pods_of(self.manifest["spec"]) for key in pod.get(part, ())}
+            advice = f"is not supported in {part}; only the Federation's own labels put it into a queue"
+            found += [f"{key} {advice}" for key in sorted(keys) if key.startswith(f"{KUEUE}/")]
         return [f"{Reason.LABEL_IGNORED}: {each}" for each in found]
 
     def _admit(self, placement: Placement) -> Admission:

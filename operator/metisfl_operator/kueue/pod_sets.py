@@ -54,4 +54,15 @@ def pod_sets(
 
 
 def _pod_set(name: str, stateful_set: Manifest) -> Manifest:
-    return {"name": name, "count": stateful_set["spec"]["replicas"], "template": stateful_set["spec"]["template"]}
+    template = stateful_set["spec"]["template"]
+    pod = template["spec"]
+    containers = {kind: [*map(_with_requests, pod[kind])] for kind in ("initContainers", "containers") if kind in pod}
+    return {"name": name, "count": stateful_set["spec"]["replicas"], "template": template | {"spec": pod | containers}}
+
+
+def _with_requests(container: Manifest) -> Manifest:
+    """A pod requests its limit of each resource without a request. Kueue would count the default of a LimitRange
+    instead (kubernetes-sigs/kueue#15020)."""
+    resources = container["resources"]
+    requests = (resources.get("limits") or {}) | (resources.get("requests") or {})
+    return container | {"resources": resources | {"requests": requests}} if requests else container

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from metisfl.api import LearnerDocument
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
-from metisfl_operator.reconcile.evictions import repeated_evictions
+from metisfl_operator.reconcile.evictions import recent_removals, repeated_evictions
 from metisfl_operator.reconcile.family import group_problems
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
@@ -45,9 +45,15 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
         if problem:
             with_problems.add(learner)
         found.append(problem)
-    for (kind, _), child in observed.children.items():
+    explained = {each.subject for each in found if each} | {
+        pods.name_of(pod) for pod in observed.pods if pods.runs(pod)
+    }
+    removed = {each.subject: each for each in recent_removals(situation) if each.subject not in explained}
+    for (kind, name), child in observed.children.items():
         of_component = child["metadata"].get("labels", {}).get(names.LABEL_COMPONENT) == component
         if kind == "StatefulSet" and of_component and (_group_of(child) in evaluating) == evaluators:
+            # By name, because such a pod often does not exist at the moment.
+            found += [removed.get(f"{name}-{ordinal}") for ordinal in range(child["spec"].get("replicas", 0))]
             found.append(pods.workload_rejection(child, observed.events_of(child)))
     if component == names.LEARNER and not evaluators:
         found += group_problems(observed)

@@ -1,8 +1,10 @@
-"""Reports pods that nodes have evicted. Their StatefulSets replace them at once, so only events tell of it. Pure."""
+"""Reports pods that nodes have evicted or rejected. Their StatefulSets replace them at once, so only events tell of it.
+Pure."""
 
 from __future__ import annotations
 
-from datetime import datetime
+import re
+from datetime import datetime, timedelta
 
 from metisfl.text import plural, shortened
 from metisfl_operator.reconcile import pods
@@ -12,11 +14,25 @@ from metisfl_operator.reconcile.situation import Situation
 
 _SHOWN = 5
 _REPEATED = 2
+_RECENT = timedelta(seconds=60)
+
+# The reasons of events, and the verb for them. The kubelet uses the same reason for a rejection as in the pod's status.
+_CAUSES = {
+    Reason.EVICTED: (re.compile("Evicted|Preempted|Preempting"), "evicted"),
+    Reason.REJECTED_BY_NODE: (
+        re.compile(
+            "OutOf.+|UnexpectedAdmissionError|TopologyAffinityError|SMTAlignmentError|SysctlForbidden|AppArmor"
+            "|Node(Affinity|Name|Ports|Shutdown)|TaintToleration|InvalidNodeInfo|VolumeAttachmentLimitExceeded"
+            "|PodOSSelectorNodeLabelDoesNotMatch|.+NotSupported"
+        ),
+        "rejected by a node",
+    ),
+}
 
 
 def eviction_warnings(situation: Situation) -> list[str]:
     """One line for each pod, as long as the cluster keeps the events."""
-    lines = [f"({each.subject}): {each.words}" for each in _evictions(situation, None, 1)]
+    lines = [f"({each.subject}): {each.words}" for each in _removals(situation, Reason.EVICTED, None, 1)]
     return [f"{Reason.EVICTED} {line}" for line in shortened(lines, _SHOWN, " pods")]
 
 
@@ -24,18 +40,26 @@ def repeated_evictions(situation: Situation) -> list[Problem]:
     """The pods that were evicted more than once since the open round began, even if they are connected again."""
     opened = situation.document.round if situation.document else None
     if opened is not None:
-        return _evictions(situation, opened.started_at.replace(microsecond=0), _REPEATED)
-    return [] if situation.previous.start_time else _evictions(situation, None, _REPEATED)
+        return _removals(situation, Reason.EVICTED, opened.started_at.replace(microsecond=0), _REPEATED)
+    return [] if situation.previous.start_time else _removals(situation, Reason.EVICTED, None, _REPEATED)
 
 
-def _evictions(situation: Situation, since: datetime | None, least: int) -> list[Problem]:
+def recent_removals(situation: Situation) -> list[Problem]:
+    """The pods that were evicted or rejected more than once within the last minute. This explains why they do not run,
+    also if no round is open."""
+    return [each for reason in _CAUSES for each in _removals(situation, reason, situation.now - _RECENT, _REPEATED)]
+
+
+def _removals(situation: Situation, reason: Reason, since: datetime | None, least: int) -> list[Problem]:
+    pattern, verb = _CAUSES[reason]
+    events = (each for each in situation.observed.pod_warnings if pattern.fullmatch(each.get("reason", "")))
     causes: dict[str, dict[str, str]] = {}
-    for event in sorted(situation.observed.evictions, key=pods.last_seen):
+    for event in sorted(events, key=pods.last_seen):
         if since is None or pods.last_seen(event) >= since:
             pod = event["involvedObject"]
             causes.setdefault(pod["name"], {})[pod.get("uid", "")] = " ".join(event.get("message", "").split())
     return [
-        Problem(Reason.EVICTED, name, f"evicted {plural(len(each), 'time')}: {[*each.values()][-1]}")
+        Problem(reason, name, f"{verb} {plural(len(each), 'time')}: {[*each.values()][-1]}")
         for name, each in sorted(causes.items())
         if len(each) >= least
     ]

@@ -53,8 +53,8 @@ class Observed:
     """For the federation behind an aggregator: the status of its parent."""
     pods_below: list[Manifest] = field(default_factory=list)
     """The pods of the federations behind its aggregators, on all levels."""
-    evictions: list[Manifest] = field(default_factory=list)
-    """The events about evictions of its pods, also of those that have been replaced."""
+    pod_warnings: list[Manifest] = field(default_factory=list)
+    """The warnings and preemptions among the events of its pods, also of those that have been replaced."""
 
     def child(self, kind: str, name: str) -> Manifest | None:
         return self.children.get((kind, name))
@@ -99,18 +99,20 @@ def observe(kube: Kube, controllers: ControllerApi, owner: Owner, spec: Federati
         token,
         read_status(parent) if parent else None,
         _pods_of_groups(kube, owner.namespace, groups),
-        _evictions(kube, owner, children),
+        _pod_warnings(kube, owner, children),
     )
 
 
-def _evictions(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest]) -> list[Manifest]:
+def _pod_warnings(kube: Kube, owner: Owner, children: dict[tuple[str, str], Manifest]) -> list[Manifest]:
     running = {
         name for (kind, name), child in children.items() if kind == "StatefulSet" and child["spec"].get("replicas")
     }
+    # The scheduler's event is no warning.
+    selectors = ("type=Warning", "type=Normal,reason=Preempted") if running else ()
     return [
         event
-        for reason in (("Evicted", "Preempted") if running else ())
-        for event in kube.list("Event", owner.namespace, fields=f"reason={reason},involvedObject.kind=Pod")
+        for fields in selectors
+        for event in kube.list("Event", owner.namespace, fields=f"{fields},involvedObject.kind=Pod")
         if event["involvedObject"]["name"].rpartition("-")[0] in running
         and event["metadata"]["creationTimestamp"] >= owner.created
     ]

@@ -16,17 +16,9 @@ from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest
 
-_WAITING = {
-    "ErrImagePull": Reason.IMAGE_PULL_FAILED,
-    "ImagePullBackOff": Reason.IMAGE_PULL_FAILED,
-    "ErrImageNeverPull": Reason.IMAGE_PULL_FAILED,
-    "InvalidImageName": Reason.IMAGE_PULL_FAILED,
-    "ImageInspectError": Reason.IMAGE_PULL_FAILED,
-    "RegistryUnavailable": Reason.IMAGE_PULL_FAILED,
-    "CreateContainerConfigError": Reason.CONTAINER_CONFIG_INVALID,
-    "CreateContainerError": Reason.CONTAINER_CONFIG_INVALID,
-    "RunContainerError": Reason.CONTAINER_CONFIG_INVALID,
-}
+# Any other reason for which a container waits is an error.
+_USUAL_WAITS = (None, "ContainerCreating", "PodInitializing", "CrashLoopBackOff", "ContainerStatusUnknown")
+_IMAGE_ERRORS = re.compile("Image|RegistryUnavailable|SignatureValidationFailed")
 # Events that explain why a container has not been created.
 _SETUP_EVENTS = {
     "FailedMount": Reason.VOLUME_UNAVAILABLE,
@@ -58,7 +50,7 @@ def ready(pod: Manifest) -> bool:
 
 def is_silent(pod: Manifest) -> bool:
     """Whether a pod does not run and its status does not explain why, so that its events are needed."""
-    return not ready(pod) and not _runs(pod) and pod_problem(pod) is None
+    return not ready(pod) and not runs(pod) and pod_problem(pod) is None
 
 
 def name_of(pod: Manifest) -> str:
@@ -74,8 +66,8 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
     """
     if "deletionTimestamp" in pod["metadata"]:
         return None
-    if pod.get("status", {}).get("reason") == "Evicted":
-        return _container_problem(pod, Reason.EVICTED, f"evicted: {pod['status'].get('message', '')}")
+    if found := _of_node(pod):
+        return found
     scheduled = _condition(pod, "PodScheduled")
     if scheduled.get("reason") == "SchedulerError":
         return _container_problem(pod, Reason.UNSCHEDULABLE, scheduled.get("message", "the scheduler has failed"))
@@ -88,7 +80,7 @@ def pod_problem(pod: Manifest, events: Iterable[Manifest] = ()) -> Problem | Non
         found = _of_container(pod, status)
         if found:
             return found
-    if not _runs(pod) and not _runs(pod, "initContainerStatuses"):
+    if not runs(pod) and not runs(pod, "initContainerStatuses"):
         return _of_setup(pod, [event for event in events if event.get("reason") in _SETUP_EVENTS])
     return None
 
@@ -122,10 +114,8 @@ def not_terminated(pod: Manifest, now: datetime) -> Problem | None:
 
 def workload_rejection(workload: Manifest, events: Iterable[Manifest]) -> Problem | None:
     """Why a StatefulSet cannot create pods, according to its events."""
-    for event in events:
-        if event.get("reason") in _REJECTION_EVENTS:
-            return _container_problem(workload, Reason.PODS_REJECTED, event.get("message", ""))
-    return None
+    latest = max((each for each in events if each.get("reason") in _REJECTION_EVENTS), key=last_seen, default=None)
+    return None if latest is None else _container_problem(workload, Reason.PODS_REJECTED, latest.get("message", ""))
 
 
 def learner_id(pod: Manifest, federation: str) -> str:
@@ -133,12 +123,27 @@ def learner_id(pod: Manifest, federation: str) -> str:
     return name_of(pod).removeprefix(f"{federation}-")
 
 
+def _of_node(pod: Manifest) -> Problem | None:
+    """What concerns the whole pod. The states of its containers are missing or out of date then."""
+    reason, message = (pod.get("status", {}).get(key, "") for key in ("reason", "message"))
+    if reason == "Evicted":
+        return _container_problem(pod, Reason.EVICTED, f"evicted: {message}")
+    if reason and reason != "NodeLost":
+        return _container_problem(pod, Reason.REJECTED_BY_NODE, f"{reason}: {message}")
+    readiness = _condition(pod, "Ready")
+    if readiness.get("status") == "False" and _condition(pod, "ContainersReady").get("status") == "True":
+        silence = f"its node does not report; see: kubectl describe node {pod.get('spec', {}).get('nodeName', '')}"
+        return _container_problem(pod, Reason.POD_NOT_READY, readiness.get("message") or silence)
+    return None
+
+
 def _of_container(pod: Manifest, status: Manifest, exit_reason: Reason | None = None) -> Problem | None:
     """`exit_reason`: for containers whose exit statuses are not the product's."""
     waiting = status.get("state", {}).get("waiting", {})
-    if waiting.get("reason") in _WAITING:
+    if waiting.get("reason") not in _USUAL_WAITS:
         words = waiting.get("message") or waiting["reason"]
-        return _container_problem(pod, _WAITING[waiting["reason"]], f"image {status.get('image', '')}: {words}")
+        kind = Reason.IMAGE_PULL_FAILED if _IMAGE_ERRORS.search(waiting["reason"]) else Reason.CONTAINER_CONFIG_INVALID
+        return _container_problem(pod, kind, f"image {status.get('image', '')}: {words}")
     ended = status.get("state", {}).get("terminated") or status.get("lastState", {}).get("terminated")
     if not ended or ended.get("exitCode") == 0:
         return None
@@ -181,7 +186,7 @@ def last_seen(event: Manifest) -> datetime:
     return datetime.fromisoformat(last) if last else _first_seen(event)
 
 
-def _runs(pod: Manifest, containers: str = "containerStatuses") -> bool:
+def runs(pod: Manifest, containers: str = "containerStatuses") -> bool:
     return any("running" in status.get("state", {}) for status in pod.get("status", {}).get(containers, []))
 
 

@@ -43,7 +43,7 @@ class Reason(StrEnum):
     QUEUE_IGNORED = "QueueIgnored"
     """The federation names a queue and runs outside of it, because Kueue is missing or the federation ran before."""
     LABEL_IGNORED = "LabelIgnored"
-    """A warning: a label of Kueue has no effect on this federation."""
+    """A warning: a label of Kueue has no effect on this federation, or is in podLabels or podAnnotations."""
 
     # Pods.
     STARTING = "Starting"
@@ -54,6 +54,10 @@ class Reason(StrEnum):
     """A pod has a scheduling gate, or its scheduler has not looked at it for 30 seconds."""
     EVICTED = "Evicted"
     """A node has evicted a pod, for example for its ephemeral storage, or the scheduler has preempted it."""
+    REJECTED_BY_NODE = "RejectedByNode"
+    """A node refuses a pod that was scheduled on it, for example with OutOfcpu or UnexpectedAdmissionError."""
+    POD_NOT_READY = "PodNotReady"
+    """A pod that has started is not ready, because its node does not report or a readiness gate is closed."""
     NOT_TERMINATED = "NotTerminated"
     """A deleted pod still exists a minute after its grace period, so it cannot be replaced."""
     SANDBOX_FAILED = "SandboxFailed"

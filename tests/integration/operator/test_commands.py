@@ -100,3 +100,10 @@ def test_a_restore_that_fails_leaves_nothing(world: World, metisfl: Metisfl, tmp
     assert "pod 'restored-restore' was not ready within 2 s" in message
     eventually(lambda: "restored" not in world.space.names("persistentvolumeclaims"), "the claim is gone")
     eventually(lambda: "restored-restore" not in world.space.names("pods"), "the pod is gone")
+
+
+def test_a_federation_of_another_manager_is_not_blamed_on_the_operator(world: World, metisfl: Metisfl) -> None:
+    world.federate(managedBy="example.org/other")
+    explained = metisfl("describe", "demo")
+    assert "no status yet: spec.managedBy assigns it to example.org/other" in explained
+    assert "operator" not in explained

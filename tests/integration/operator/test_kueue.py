@@ -5,6 +5,9 @@ import urllib.request
 import pytest
 
 from metisfl.api import FederationState
+from metisfl.cluster import federations
+from metisfl.cluster.access import Cluster, ClusterError
+from metisfl.cluster.diagnosis import Findings, diagnosis
 from metisfl.cluster.formatting import details, state
 from metisfl_operator.kube import KubeClient, KubeError
 from metisfl_operator.reconcile import reconciler
@@ -27,6 +30,15 @@ def test_without_kueue_the_label_causes_a_warning(world):
     world.space.pods(*PODS)
     assert "QueueIgnored: the label kueue.x-k8s.io/queue-name=team has no effect" in world.condition("Warnings")[2]
     assert ("Warning", "QueueIgnored") in [event[:2] for event in world.space.events()]
+
+
+def test_labels_in_the_wrong_place_cause_warnings(world):
+    rack = "kueue.x-k8s.io/podset-required-topology"
+    world.federate(learnerGroups=[{"name": "a", "podLabels": {QUEUE: "team"}, "podAnnotations": {rack: "rack"}}])
+    world.space.patch("federations", "demo", {"metadata": {"labels": {PRIORITY: "high"}}})
+    world.reconcile()
+    lines = world.condition("Warnings")[2].splitlines()
+    assert [line.split()[:2] for line in lines] == [["LabelIgnored:", key] for key in (PRIORITY, QUEUE, rack)]
 
 
 @pytest.fixture(scope="class")
@@ -269,6 +281,27 @@ class TestWithKueue:
         queue.admit(checks=check(annotations={"request": "r-1"}))
         queue.until(lambda: queue.space.find("pods", "demo-b-0"), "the pods start")
         assert queue.space.get("pods", "demo-b-0")["metadata"]["annotations"] == {"request": "r-1"}
+
+    def test_the_workload_has_the_requests_that_pods_get_from_their_limits(self, queue):
+        defaults = {"type": "Container", "defaultRequest": {"cpu": "100m", "memory": "64Mi"}}
+        queue.space.create("limitranges", {"metadata": {"name": "defaults"}, "spec": {"limits": [defaults]}})
+        resources = {"limits": {"cpu": 3, "memory": "2Gi"}, "requests": {"memory": "1Gi"}}
+        fetch = {"name": "fetch", "image": "fetch", "resources": {"limits": {"cpu": 4, "memory": "3Gi"}}}
+        queue.federate(learnerGroups=[{"name": "a", "resources": resources, "initContainers": [fetch]}])
+        queue.reconcile()
+        queue.admit()
+        queue.until(lambda: queue.space.find("pods", "demo-a-0"), "the pods start")
+        asked, real = queue.workload["spec"]["podSets"][1]["template"], queue.space.get("pods", "demo-a-0")
+        for kind in ("initContainers", "containers"):
+            assert asked["spec"][kind][0]["resources"] == real["spec"][kind][0]["resources"]
+
+    def test_a_queued_group_cannot_be_resumed_and_is_not_advised_to(self, queue, world, api_client):
+        queue.federate(learnerGroups=[{"name": "a", "aggregator": {"learners": 1}}])
+        queue.until(lambda: len(queue.space.names("statefulsets")) == 3, "the group exists")
+        parent, group = (queue.space.get("federations", name) for name in ("demo", "demo-a-0"))
+        assert "metisfl resume" not in "".join(diagnosis(Findings(parent, groups=[group]), world.clock[0]))
+        with pytest.raises(ClusterError, match="waits with its parent: metisfl status demo"):
+            federations.suspend(Cluster(api_client, "test", queue.space.name), "demo-a-0", suspended=False)
 
     def test_labels_without_an_effect_cause_warnings(self, queue, world):
         queue.start()

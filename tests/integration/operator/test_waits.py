@@ -9,18 +9,47 @@ from metisfl.api import FederationState, LearnerDocument, RoundProgress
 from tests.integration.operator.world import PODS
 
 
-@pytest.mark.parametrize("cause", ["Evicted", "Preempted"])
-def test_a_learner_that_is_evicted_again_and_again_is_a_problem(world, cause):
+@pytest.mark.parametrize(("cause", "kind"), [("Evicted", "Warning"), ("Preempted", "Normal")])
+def test_a_learner_that_is_evicted_again_and_again_is_a_problem(world, cause, kind):
     world.start()
     for uid in ("first", "second"):
         pod = {"kind": "Pod", "name": "demo-a-1", "namespace": world.space.name, "uid": uid}
-        said = {"reason": cause, "type": "Warning", "message": "Pod ephemeral local storage usage exceeds 20Mi."}
+        said = {"reason": cause, "type": kind, "message": "Pod ephemeral local storage usage exceeds 20Mi."}
         world.space.create("events", {"metadata": {"name": uid}, "involvedObject": pod, **said})
     for began, reason in ((world.clock[0], "Evicted"), (datetime(2100, 1, 1, tzinfo=UTC), "Training")):
         world.controller.says(FederationState.TRAINING, round=RoundProgress(number=1, started_at=began))
         world.reconcile()
         assert world.condition("Progressing")[1] == reason
         assert world.condition("Warnings")[2].startswith("Evicted (demo-a-1): evicted 2 times: Pod ephemeral")
+
+
+@pytest.mark.parametrize(
+    ("name", "cause", "reason"),
+    [("demo-a-1", "OutOfnvidia.com/gpu", "RejectedByNode"), ("demo-controller-0", "Evicted", "Evicted")],
+)
+def test_a_pod_that_nodes_keep_rejecting_is_named_also_after_the_start(world, name, cause, reason):
+    def after(seconds):
+        world.later(seconds)
+        world.reconcile()
+        return world.condition("Progressing")
+
+    world.start()
+    world.controller.says(FederationState.WAITING_FOR_LEARNERS, ("a-0", "b-0"), start_time=world.clock[0])
+    after(10)
+    world.space.pod_says(name, state={"waiting": {"reason": "ContainerCreating"}})
+    for uid in ("first", "second"):
+        assert after(10)[0] == "True"
+        pod = {"kind": "Pod", "name": name, "namespace": world.space.name, "uid": uid}
+        said = {"reason": cause, "type": "Warning", "message": "No room", "lastTimestamp": world.clock[0].isoformat()}
+        world.space.create("events", {"metadata": {"name": uid}, "involvedObject": pod, **said})
+    assert after(10)[:2] == ("False", reason)
+    assert "2 times: No room" in world.condition("Progressing")[2]
+    # Most of the time, such a pod is being deleted or does not exist.
+    world.space.create("resourcequotas", {"metadata": {"name": "none"}, "spec": {"hard": {"pods": "0"}}})
+    world.space.patch("resourcequotas", "none", {"status": {"hard": {"pods": "0"}, "used": {"pods": "4"}}}, "status")
+    world.space.delete("pods", name)
+    assert after(10)[:2] == ("False", reason)
+    assert after(120)[1] != reason
 
 
 def test_a_pod_that_its_node_does_not_end_is_named(world):

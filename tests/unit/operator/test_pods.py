@@ -193,7 +193,12 @@ def test_a_pod_on_its_way_out_is_in_no_trouble() -> None:
 
 def test_pods_that_may_not_be_made() -> None:
     workload = {"metadata": {"name": "demo-a", "uid": "w"}}
-    found = workload_rejection(workload, [{"reason": "Other"}, {"reason": "FailedCreate", "message": "exceeded quota"}])
+    events = [
+        {"reason": "FailedCreate", "message": "maximum cpu", "lastTimestamp": "2024-05-01T10:00:00Z"},
+        {"reason": "FailedCreate", "message": "exceeded quota", "lastTimestamp": "2024-05-01T10:01:00Z"},
+        {"reason": "Other", "lastTimestamp": "2024-05-01T10:02:00Z"},
+    ]
+    found = workload_rejection(workload, events)
     assert found is not None
     assert (found.reason, found.message) == (Reason.PODS_REJECTED, "demo-a: exceeded quota")
 
@@ -214,3 +219,29 @@ def test_one_cause_is_told_once_however_many_pods_it_has() -> None:
 def test_of_many_causes_the_first_are_told_and_the_rest_counted() -> None:
     problems = [Problem(Reason.CRASHED, f"digits-silo-a-{i}", f"cause {i}") for i in range(8)]
     assert summary(problems, most=5)[-2:] == ["digits-silo-a-4: cause 4", "and 3 more causes"]
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [
+        ({"phase": "Failed", "reason": "UnexpectedAdmissionError", "message": "why"}, "RejectedByNode"),
+        ({"phase": "Pending", "reason": "AppArmor", "message": "why"}, "RejectedByNode"),
+        (container(state={"waiting": {"reason": "SignatureValidationFailed", "message": "why"}}), "ImagePullFailed"),
+        (container(state={"waiting": {"reason": "PreStartHookError", "message": "why"}}), "ContainerConfigInvalid"),
+    ],
+)
+def test_every_error_of_a_node_is_a_problem(status: dict[str, Any], reason: str) -> None:
+    found = pod_problem(pod(**status))
+    assert found is not None
+    assert (found.reason, found.words[-3:]) == (reason, "why")
+
+
+@pytest.mark.parametrize(("message", "words"), [("", "its node does not report"), ("gate x is missing", "gate x")])
+def test_a_pod_that_is_not_ready_although_its_containers_are(message: str, words: str) -> None:
+    conditions = [
+        {"type": "ContainersReady", "status": "True"},
+        {"type": "Ready", "status": "False", "message": message},
+    ]
+    found = pod_problem(pod(conditions=conditions, **container(state={"running": {}})))
+    assert found is not None
+    assert (found.reason, words in found.words) == ("PodNotReady", True)

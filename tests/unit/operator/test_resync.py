@@ -103,3 +103,10 @@ def test_what_is_quiet_and_how_it_stands(conditions: list[tuple[str, str, str, i
         ]
     }
     assert watched({"metadata": {"generation": 2}, "status": status}) == WatchedFederation(2, quiet, state)
+
+
+def test_a_federation_of_another_manager_has_no_state_in_the_metrics() -> None:
+    queued = {"type": "Queued", "status": "True", "reason": "Pending", "message": "It waits", "observedGeneration": 1}
+    status = {"conditions": [{**queued, "lastTransitionTime": "2024-05-01T10:00:00Z"}]}
+    foreign = {"metadata": {"generation": 1}, "spec": {"managedBy": "example.org/other"}, "status": status}
+    assert watched(foreign) == WatchedFederation(1, quiet=True, state="")
