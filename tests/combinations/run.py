@@ -99,7 +99,7 @@ def _join_options(plan: Plan, member: str) -> list[str]:
     if plan.row["masks"] == "identities":
         options += ["--identity", f"{member}.key", "--peers", "peers"]
     if plan.has("policy"):
-        options += ["--policy", "policy.yaml"]
+        options += ["--policy", f"{member}.policy.yaml"]
     return [*options, "--", *SCRIPT] if plan.has("script") else options
 
 
@@ -136,7 +136,8 @@ def _write_inputs(plan: Plan, folder: Path) -> None:
     if plan.encrypted:
         ModelKey.new().write(folder / KEY_FILE)
     if plan.has("policy"):
-        (folder / "policy.yaml").write_text(json.dumps(_policy(plan)))
+        for member in plan.members:
+            (folder / f"{member}.policy.yaml").write_text(json.dumps(_policy(plan, member)))
     if plan.has("initial_model"):
         tensors = model.initial(plan, from_file=True) | model.frozen(plan, from_file=True)
         save_file(tensors, folder / plan.spec["initialModel"]["file"])
@@ -144,7 +145,7 @@ def _write_inputs(plan: Plan, folder: Path) -> None:
         (folder / "peers").write_bytes(b"\n".join(_write_key(folder / f"{member}.key") for member in plan.members))
 
 
-def _policy(plan: Plan) -> dict[str, object]:
+def _policy(plan: Plan, member: str) -> dict[str, object]:
     """It requires what the federation offers, so it must change no result."""
     spec = {
         "entrypoints": [plan.spec["learner"]["entrypoint"]],
@@ -158,6 +159,7 @@ def _policy(plan: Plan) -> dict[str, object]:
         spec["differentialPrivacy"] = {"maxEpsilon": "100000"}
     if plan.shares_noise:  # A site with a budget needs an identity key for that.
         spec["differentialPrivacy"] = {"maxEpsilon": "100000000", "sharedNoise": {}}
+        spec["dataset"] = member  # Learners that share a budget would each add the whole noise.
         if plan.row["masks"] != "identities":
             del spec["differentialPrivacy"]
     if plan.is_study:

@@ -227,7 +227,10 @@ class Budgets:
             )
             self._compare_with_dataset(terms, steps, noise, after, warn)
         if noise > _NOTICEABLE * planned:
-            warn("NoiseRaised", "the rest of the site's own privacy budget needs more noise than the federation's")
+            problem = "the rest of the site's own privacy budget needs more noise than the federation's"
+            if steps.shared is not None:
+                problem += ", or that budget also pays for another learner of this federation"
+            warn("NoiseRaised", problem)
         elif steps.shared is not None and steps.shared.deviation(noise) > _NOTICEABLE * DEVIATION:
             warn("NoiseRaised", "the rest of this learner's privacy budget needs more than its share of the noise")
         order = 0.0 if steps.shared is None else after.order
