@@ -328,8 +328,9 @@ spec:
                 minItems: 1
                 type: array
                 x-kubernetes-list-type: atomic
-                description: Columns that each site computes from those of table, in this order. They follow the table's columns
-                  in analyses, in statistics and among a model's inputs. A site's policy must allow expressions.
+                description: 'Columns that each site computes from those of table, in this order. They follow the table''s
+                  columns in analyses, in statistics and among a model''s inputs. A site''s policy must allow expressions.
+                  For example: [{name: older, value: ''age >= 65''}]'
               where:
                 maxLength: 1000
                 minLength: 1

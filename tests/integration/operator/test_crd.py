@@ -918,9 +918,10 @@ def test_columns_show_what_people_look_for(control_plane: Any) -> None:
             "Protocol": "Synchronous",
             "Rule": "FedAvg",
             "Reason": "Training",
+            "Queue": None,
         }
         wide = [c["name"] for c in table["columnDefinitions"] if c["priority"] == 1]
-        assert wide == ["Protocol", "Rule"]
+        assert wide == ["Queue", "Protocol", "Rule"]
     finally:
         control_plane.request("DELETE", path)
 

@@ -156,7 +156,8 @@ def test_a_steward_reads_who_cannot_be_reached_or_was_not_told(staged):
     stage.down.clear()
     stage.settle()
     assert stage.heard == {two.id: "Declined"}
-    assert stage.command("list").split()[4:] == ["one", "running", "values", "two", "declined", "values"]
+    table = stage.command("list").partition("warning: this site's studies are not confined")[0]
+    assert table.split()[4:] == ["one", "running", "values", "two", "declined", "values"]
 
 
 def test_leaving_works_on_a_full_disk_and_is_recorded_later(staged):

@@ -22,6 +22,8 @@ def test_an_example_makes_a_valid_federation_and_is_kept_as_it_is(path: str) -> 
         part = {key: part}
     if path == "analyses":  # They need a table, and no class.
         part |= {"learner": {}, "table": yaml.safe_load(EXAMPLES["table"])}
+    if path == "derived":
+        part |= {"table": yaml.safe_load(EXAMPLES["table"])}
     parsed = parse_federation(
         {
             "apiVersion": "metisfl.dev/v1alpha1",
