@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 from contextlib import ExitStack
+from pathlib import Path
 
 import uvloop
 
@@ -46,12 +47,22 @@ def main() -> int:
         try:
             folder = kernel_cache.prepare(os.environ)
             # Only for an empty cache, because the process would otherwise have nothing to compile.
-            new = not any(folder.iterdir())
+            new = not any(folder.iterdir()) and _has_rounds(settings.federation_file)
             compiler = stack.enter_context(CompilerProcess(settings.federation_file)) if new else None
         except OSError as error:
             print(f"metisfl_controller: compiled kernels cannot be kept in NUMBA_CACHE_DIR: {error}", file=sys.stderr)
             return ControllerExit.UNEXPECTED
         return uvloop.run(_run(settings, compiler))
+
+
+def _has_rounds(file: Path) -> bool:
+    """Statistics and analyses need no kernels. False for an invalid file, which the service reports."""
+    from metisfl.spec import FederationFile, SpecError
+
+    try:
+        return FederationFile.read(file).federation().spec.kind.facts.has_rounds
+    except (SpecError, OSError):
+        return False
 
 
 async def _run(settings: Settings, compiler: CompilerProcess | None) -> int:

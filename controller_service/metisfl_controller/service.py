@@ -75,6 +75,15 @@ class _RestServer(uvicorn.Server):
     def capture_signals(self) -> Iterator[None]:
         yield
 
+    async def stop(self, serving: asyncio.Task[None]) -> None:
+        """End the task of `serve`. Uvicorn pauses for up to 0.2 s, which only open connections need."""
+        self.should_exit = True
+        if self.started and not self.server_state.connections:
+            for server in self.servers:
+                server.close()
+            serving.cancel()
+        await asyncio.wait({serving}, timeout=SHUTDOWN_SECONDS)
+
 
 class _RestConnection(H11Protocol):
     """Closes connections that send no request, and new ones if there are too few files for them."""
@@ -218,7 +227,6 @@ def _given_model(
 def _tune_garbage_collector() -> None:
     """Modules exist as long as the process, so garbage collection can ignore them. It also runs less often than by
     default, because with thousands of learners it would block the event loop for a long time."""
-    gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)
     gc.enable()
@@ -258,8 +266,7 @@ async def _serve_until_stopped(
             task.cancel()
         await grpc_server.stop(grace=0.5)
         events.close()
-        rest.should_exit = True
-        await asyncio.wait({rest_task}, timeout=SHUTDOWN_SECONDS)
+        await rest.stop(rest_task)
 
 
 def _rest_app(conductor: Conductor, security: Security, settings: Settings, events: Events) -> ASGIApp:

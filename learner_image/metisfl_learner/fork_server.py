@@ -1,5 +1,5 @@
-"""`python -m metisfl_learner.fork_server`: forks learners from a process that has already imported their libraries,
-because importing them takes each learner a few seconds.
+"""`python -m metisfl_learner.fork_server [tables]`: forks learners from a process that has already imported their
+libraries, because importing them takes each learner a few seconds. With `tables`, the learners will read tables.
 
 `metisfl run` writes one JSON line for each learner to standard input: `{"environment": {…}, "log": path}`. The
 responses on standard output are `{"started": pid}` for each request in order, and `{"ended": pid, "status": n}` when a
@@ -22,7 +22,7 @@ import select
 import signal
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from importlib.machinery import PathFinder
 from pathlib import Path
@@ -33,12 +33,22 @@ from metisfl.variables import LearnerVariable
 FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
 """Packages that are known not to start threads when they are imported."""
 
+_FOR_TABLES = (
+    "metisfl_learner.privacy.analyses",
+    "metisfl_learner.privacy.questions",
+    "metisfl_learner.tables.analysed_rows",
+    "metisfl_learner.tables.reading",
+    "metisfl_learner.tables.site_rows",
+    "metisfl_learner.tables.table",
+)
+"""A learner imports these, and with them pandas and Pydantic, once it knows that the federation has a table."""
+
 
 def main() -> int:
     """Handle requests until the input is closed. In each forked process, run the learner."""
     # Imports hardly create garbage, and take a tenth longer with collections.
     gc.disable()
-    _preload(os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0])
+    _preload(os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0], _FOR_TABLES if "tables" in sys.argv else ())
     # Collections in the learners ignore these modules, so most of their memory stays shared.
     gc.freeze()
     if len(list(Path("/proc/self/task").iterdir())) > 1:
@@ -53,9 +63,9 @@ def main() -> int:
     return learn()
 
 
-def _preload(module: str) -> None:
+def _preload(module: str, others: Iterable[str]) -> None:
     """Import the modules that all learners need, and the libraries of the entrypoint's module that are safe to fork."""
-    for name in ("metisfl_learner.__main__", *_imports(module)):
+    for name in ("metisfl_learner.__main__", *_imports(module), *others):
         if name.partition(".")[0] in FORK_SAFE:
             # Ignore errors here. The learner will report them.
             with suppress(Exception):

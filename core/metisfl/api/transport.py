@@ -54,11 +54,15 @@ class Response(Protocol):
 
 def http_client(timeout_seconds: float, *, keep_alive: bool = True) -> httpx.Client:
     """Connections for `HttpTransport`. The timeout applies to each part of a response."""
+    import ssl
+
     import httpx
 
     limits = httpx.Limits(max_keepalive_connections=None if keep_alive else 0)
     # Proxies from the environment are not for controllers, which run on this machine or in this cluster.
-    return httpx.Client(timeout=timeout_seconds, limits=limits, trust_env=False)
+    # Requests are plain HTTP, so the context trusts nobody. The default one would take long to load its certificates.
+    nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return httpx.Client(timeout=timeout_seconds, limits=limits, trust_env=False, verify=nobody)
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import shlex
@@ -123,9 +124,9 @@ def run(
 
     from metisfl.host.disks import DiskError
 
-    with _without_pydantic_plugins():
+    with _without_pydantic_plugins(), _without_collections():
+        from metisfl.display.choice import display_for
         from metisfl.local.definition import Definition, DefinitionError
-    from metisfl.display.choice import display_for
     from metisfl.local.folder.address import SiteAddress
     from metisfl.local.folder.run_folder import RunFolder, RunFolderError
 
@@ -186,6 +187,17 @@ def _without_pydantic_plugins() -> Iterator[None]:
         del os.environ[variable]
         if before is not None:
             os.environ[variable] = before
+
+
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """For imports, which hardly create garbage. Later collections ignore the modules too, also those at the exit."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 class DiskFailed(click.ClickException):

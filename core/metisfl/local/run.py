@@ -68,7 +68,7 @@ def run_federation(
             display.open(federation, str(folder.root))
             with ProcessGroup(folder.logs) as group:
                 if any(each.pods for each in federation.spec.learner_groups):
-                    group.prepare_to_fork(learners_environment(federation, host))
+                    group.prepare_to_fork(learners_environment(federation, host), tables=bool(federation.spec.table))
                 supervisor = Supervisor(group, display.note)
                 session = Session(federation, folder, uid, host, supervisor, display, limits, show_address, beside)
                 try:

@@ -216,7 +216,13 @@ class Session:
                 raise RunFailedError(
                     f"the controller has not answered for {plural(round(self._limits.silence), 'second')}", CONTROLLER
                 )
-            time.sleep(self._limits.poll)
+            self._pause(ended)
+
+    def _pause(self, ended: Sequence[str]) -> None:
+        """Wait until the next poll, or until another process exits, as learners do when the federation has ended."""
+        deadline = time.monotonic() + self._limits.poll
+        while time.monotonic() < deadline and set(self._supervisor.ended()) <= set(ended):
+            time.sleep(self._limits.poll / 25)
 
     def _report_deliveries(self, document: FederationDocument) -> None:
         """Report once why models cannot be copied to spec.output. The run continues."""
@@ -252,7 +258,7 @@ class Session:
         """Of the learners, when all have exited or after this time."""
         deadline = time.monotonic() + seconds
         while None in (codes := self._supervisor.exit_codes(self._learners)).values() and time.monotonic() < deadline:
-            time.sleep(self._limits.poll / 5)
+            time.sleep(self._limits.poll / 50)
         return codes
 
     def collect(self) -> Findings | None:
@@ -312,7 +318,7 @@ class Session:
                 raise RunFailedError(
                     f"the controller did not start within {plural(round(self._limits.startup), 'second')}", CONTROLLER
                 )
-            time.sleep(self._limits.poll / 20)
+            time.sleep(self._limits.poll / 50)
         return endpoints
 
     def _document(self) -> FederationDocument | None:

@@ -15,6 +15,15 @@ from pathlib import Path
 START_SECONDS = 60.0
 """Time limit for the server to import the libraries. Learners that are started separately need as long."""
 
+_WITHOUT_THREADS = {
+    # Each learner sets the number again for itself.
+    "OPENBLAS_NUM_THREADS": "1",
+    # pandas imports PyArrow, and NumExpr if that is installed.
+    "JE_ARROW_MALLOC_CONF": "background_thread:false",
+    "NUMEXPR_NUM_THREADS": "1",
+}
+"""These libraries would start threads when they are loaded, and a process with threads must not fork."""
+
 
 class ForkError(Exception):
     """The server cannot start learners. They have to be started as separate processes."""
@@ -23,13 +32,12 @@ class ForkError(Exception):
 class ForkServer:
     """The server process, in the run's process group. It starts importing immediately."""
 
-    def __init__(self, environment: Mapping[str, str], group: int) -> None:
-        """`environment`: variables that all learners have in common. Raises OSError."""
+    def __init__(self, environment: Mapping[str, str], group: int, *, tables: bool) -> None:
+        """`environment`: variables that all learners have in common. `tables`: they read tables. Raises OSError."""
         self._process = subprocess.Popen(
             # -P: the folder the user happens to be in must not shadow modules.
-            [sys.executable, "-P", "-m", "metisfl_learner.fork_server"],
-            # OpenBLAS starts its threads when it is loaded. Each learner sets their number again for itself.
-            env={**environment, "OPENBLAS_NUM_THREADS": "1"},
+            [sys.executable, "-P", "-m", "metisfl_learner.fork_server", *(["tables"] if tables else [])],
+            env={**environment, **_WITHOUT_THREADS},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,

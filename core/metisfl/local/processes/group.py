@@ -17,7 +17,7 @@ from typing import Protocol, Self
 from metisfl.local.processes.forking import ForkError, ForkServer
 
 _TAIL_BYTES = 64 * 1024
-_POLL_SECONDS = 0.05
+_POLL_SECONDS = 0.01
 
 
 @dataclass(frozen=True)
@@ -140,16 +140,16 @@ class ProcessGroup:
         if self._fork_server is not None:
             self._fork_server.close()
 
-    def prepare_to_fork(self, environment: Mapping[str, str]) -> None:
+    def prepare_to_fork(self, environment: Mapping[str, str], *, tables: bool = False) -> None:
         """Start importing the learners' libraries, so that each learner starts quickly. `environment`: variables that
-        all learners have in common."""
+        all learners have in common. `tables`: they read tables."""
         if self._watchdog is None:
             raise RuntimeError("processes are started inside the group's context")
         # On other systems, forking a process that has loaded libraries is not safe, and learners are started
         # separately.
         if sys.platform == "linux":
             with suppress(OSError):
-                self._fork_server = ForkServer(environment, self._watchdog.pid)
+                self._fork_server = ForkServer(environment, self._watchdog.pid, tables=tables)
 
     def start(self, launch: Launch) -> RunningProcess:
         """Start a process. Its output is appended to `<name>.log`. Raises OSError if it cannot be started."""
