@@ -58,7 +58,7 @@ def choose_cuts(counts: Counts, edges: NDArray[np.float32], most: int, min_count
     for cell, following, count in zip(occupied, occupied[1:], below, strict=False):
         if count - before >= size and total - count >= min_count:
             middle = edges.searchsorted(edges[cell] / 2 + edges[following - 1] / 2)
-            cuts.append(int(np.clip(middle, cell, following - 1)))
+            cuts.append(int(min(max(middle, cell), following - 1)))
             before = count
     return cuts
 

@@ -39,9 +39,16 @@ from metisfl.spec.analyses import Family, tree_bins
 _SETTING = ("grids", "cuts", "logistic", "outcome", "rounding")
 """The arrays of a question that stay the same while trees grow."""
 
+_HALVES = "halves"
+"""A question with this array asks for only one of each two siblings. The other one is the rest of their parent."""
+
 
 class BoostedTrees(BuiltIn):
     """Rows with missing features are used. A category has one feature of 0 and 1 for each of its values."""
+
+    _above: Floats | None = None
+    """At the controller: the histograms of the level above the question's. They have small counts, so no question may
+    hold them."""
 
     @property
     def required(self) -> list[str]:
@@ -92,7 +99,8 @@ class BoostedTrees(BuiltIn):
             if MIN_SITES in question and not loss.is_logistic:
                 metrics["outcomes"] = rules.histogram(targets)
             return self._counts(rows) | metrics | presence(question, held_out=len(targets))
-        return loss.to_counts(descent.histograms(forest, level, loss, targets))
+        nodes = forest.smaller_siblings(level) if level and _HALVES in question else forest.open_nodes(level)
+        return loss.to_counts(descent.histograms(forest, level, nodes, loss, targets))
 
     def step(self, question: Question, totals: Arrays) -> Question | TreesResult:
         if "grids" not in question:
@@ -111,10 +119,18 @@ class BoostedTrees(BuiltIn):
         if level == self.spec.depth:
             return self._finish(question, forest, totals)
         histograms = _loss(question).from_counts(totals["rows"], totals["high"], totals["low"])
+        if _HALVES in question:
+            question = Question(**{name: each for name, each in question.items() if name != _HALVES})
+            if self._above is None:
+                return question  # The controller was restarted.
+            histograms = _with_siblings(forest, level, histograms, self._above)
         rate, min_count = float(self.spec.learning_rate or 0.3), self.table.min_count
         forest.grow(level, histograms, rate, min_count, question.get("tied", np.zeros(len(self.features), np.bool_)))
         if level + 1 < self.spec.depth and len(forest.open_nodes(level + 1)):
-            return question.replace(level=level + 1, **forest.arrays)
+            self._above = histograms
+            # Sites of release 0.3.0 always answer for all open nodes.
+            halves = {_HALVES: True} if MIN_SITES in question else {}
+            return question.replace(level=level + 1, **forest.arrays, **halves)
         if len(forest) < self.trees:
             return question.replace(level=0, **forest.followed_by(Forest.empty(self.spec.depth)).arrays)
         return question.replace(level=self.spec.depth, **forest.arrays)
@@ -322,6 +338,15 @@ class BoostedTrees(BuiltIn):
 def _loss(question: Question) -> Loss:
     bound, unit = question.checked("rounding", (2,), 1, FINEST_UNIT).tolist()
     return Loss(bool(question.checked("logistic", (), 0, 1)), bound, unit)
+
+
+def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) -> Floats:
+    """The histograms of all open nodes. The differences are exact, because all sums are multiples of the unit."""
+    nodes, asked = forest.open_nodes(level), forest.smaller_siblings(level)
+    places, parents = nodes.searchsorted(asked), forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
+    histograms = np.empty((3, len(nodes), *halves.shape[2:]))
+    histograms[:, places], histograms[:, places ^ 1] = halves, above[:, parents] - halves
+    return histograms
 
 
 def _metric_sums(scores: Floats, targets: Floats, is_logistic: bool) -> dict[str, ArrayLike]:

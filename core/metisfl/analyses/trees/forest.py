@@ -71,6 +71,11 @@ class Forest:
         nodes = np.arange((1 << level) - 1, (2 << level) - 1)
         return nodes[self.feature[-1, (nodes - 1) // 2] >= 0] if level else nodes
 
+    def smaller_siblings(self, level: int) -> NDArray[np.intp]:
+        """Of each two open nodes at a level below the root, the one with the smaller cover."""
+        left = self.open_nodes(level)[::2]
+        return np.where(self.cover[-1, left + 1] < self.cover[-1, left], left + 1, left)
+
     def grow(self, level: int, histograms: Floats, rate: float, min_count: int, tied: NDArray[np.bool_]) -> None:
         """Split the open nodes where that gains most and leaves `min_count` rows on each side.
 
@@ -85,19 +90,21 @@ class Forest:
                 set_node(node, whole)
             # The axes: the three sums, whether missing values go left, the feature, the last bin on the left.
             below, goes_left = histogram[:, None, :, :-1].cumsum(axis=-1), np.array([False, True])[:, None, None]
-            left = below + missing * goes_left
+            # Without missing values, both directions have the same sums.
+            left = below + missing * goes_left if missing[0].any() else below
             right = whole[:, None, None, None] - left
             allowed = (np.minimum(left[0], right[0]) >= min_count) & (np.minimum(left[2], right[2]) >= _MIN_HESSIAN)
             # A few missing values follow the majority, so that their direction says nothing about their outcomes.
             is_free = (missing[0] >= min_count) & ~tied[:, None]
-            allowed &= is_free | ((2 * below[0] > whole[0] - missing[0]) == goes_left)
+            allowed = allowed & (is_free | ((2 * below[0] > whole[0] - missing[0]) == goes_left))
             gains = (_score(left) + _score(right) - _score(whole)) * allowed
             best = np.unravel_index(gains.argmax(), gains.shape)
             if gains[best] > _MIN_GAIN:
                 self.missing_left[-1, node], self.feature[-1, node], self.last_left[-1, node] = best
                 self.gain[-1, node] = float(f"{gains[best]:.{1 if min_count > 1 else 3}g}")
-                set_node(2 * node + 1, left[:, *best])
-                set_node(2 * node + 2, right[:, *best])
+                on_left = below[:, 0, *best[1:]] + missing[:, 0, best[1], 0] * best[0]
+                set_node(2 * node + 1, on_left)
+                set_node(2 * node + 2, whole - on_left)
 
     def _set(self, node: int, sums: Floats, rate: float, min_count: int) -> None:
         rows, gradient, hessian = sums

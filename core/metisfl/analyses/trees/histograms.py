@@ -6,6 +6,7 @@ do not depend on how the rows are divided among sites.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 import numpy as np
@@ -59,8 +60,6 @@ class Descent:
     level. For a question that does not continue the last one, the rows start again at the first tree."""
 
     _packed: NDArray[np.complex128] | None
-    _known: dict[int, Counts]
-    """The histograms of the last answer, by node."""
 
     def __init__(self, bins: NDArray[np.uint8], width: int, depth: int, base: float) -> None:
         """`bins`: shape (features, rows), below `width`. `base`: the score before the first tree."""
@@ -73,25 +72,12 @@ class Descent:
         self._move(forest, len(forest), 0)
         return self._scores
 
-    def histograms(self, forest: Forest, level: int, loss: Loss, targets: Floats) -> Counts:
-        """Rows, gradients and Hessians in the open nodes of the last tree: shape (3, nodes, features, bins)."""
+    def histograms(self, forest: Forest, level: int, nodes: NDArray[np.intp], loss: Loss, targets: Floats) -> Counts:
+        """Rows, gradients and Hessians in these open nodes of the last tree: shape (3, nodes, features, bins)."""
         self._move(forest, len(forest) - 1, level)
         if self._packed is None:
             self._packed = loss.packed(self._scores, targets)
-        nodes = forest.open_nodes(level)
-        parents = ((nodes[::2] - 1) // 2).tolist()
-        if level and all(parent in self._known for parent in parents):
-            # Only the smaller child is counted. The other one is the rest of the parent.
-            sizes = np.bincount(self._node, minlength=2 << level)[nodes]
-            smaller = np.arange(0, len(nodes), 2) + (sizes[1::2] < sizes[::2])
-            found = np.empty((3, len(nodes), len(self._bins), self._width), np.int64)
-            found[:, smaller] = self._count(nodes[smaller], self._packed)
-            for parent, index in zip(parents, smaller, strict=True):
-                found[:, index ^ 1] = self._known[parent] - found[:, index]
-        else:
-            found = self._count(nodes, self._packed)
-        self._known = dict(zip(nodes.tolist(), found.swapaxes(0, 1), strict=True))
-        return found
+        return self._count(nodes, self._packed)
 
     def _start(self) -> None:
         self._scores = np.full(len(self._positions), self._base)
@@ -100,7 +86,7 @@ class Descent:
 
     def _enter_tree(self) -> None:
         self._level, self._node = 0, np.zeros(len(self._positions), np.intp)
-        self._packed, self._known = None, {}
+        self._packed = None
 
     def _move(self, forest: Forest, tree: int, level: int) -> None:
         if (tree, level) < (self._tree, self._level) or self._path(forest) != self._taken:
@@ -133,25 +119,25 @@ class Descent:
             self._node[block] = children.take(node * self._width + bins)
 
     def _count(self, nodes: NDArray[np.intp], packed: NDArray[np.complex128]) -> Counts:
-        offsets = np.full(2 << self._level, -1)
-        offsets[nodes] = np.arange(len(nodes)) * self._width
-        sums = np.zeros((3, len(self._bins), len(nodes) * self._width), np.int64)
+        shape, offsets = (len(nodes), len(self._bins), self._width), np.full(2 << self._level, -1)
+        offsets[nodes] = np.arange(len(nodes)) * len(self._bins) * self._width
+        sums = np.zeros((3, math.prod(shape)), np.int64)
         for block in self._blocks():
-            cells = np.zeros(sums.shape[1:], np.complex128)
+            cells = np.zeros(sums.shape[1], np.complex128)
             if self._level:
                 offset = offsets.take(self._node[block])
                 rows = np.flatnonzero(offset >= 0)
                 offset, values = offset.take(rows), packed[block].take(rows)
-                for line, bins in zip(cells, self._bins[:, block], strict=True):
-                    np.add.at(line, offset + bins.take(rows), values)
+                places = (offset + bins.take(rows) for bins in self._bins[:, block])
             else:
-                for line, bins in zip(cells, self._bins[:, block], strict=True):
-                    np.add.at(line, bins.astype(np.intp), packed[block])
+                values, places = packed[block], (bins.astype(np.intp) for bins in self._bins[:, block])
+            for feature, place in enumerate(places):
+                np.add.at(cells[feature * self._width :], place, values)
             both = cells.imag.astype(np.int64)
             sums[0] += both & (1 << _ROWS_BITS) - 1
             sums[1] += cells.real.astype(np.int64)
             sums[2] += both >> _ROWS_BITS
-        return sums.reshape(3, len(self._bins), len(nodes), self._width).swapaxes(1, 2)
+        return sums.reshape(3, *shape)
 
     def _blocks(self) -> list[slice]:
         return [slice(start, start + _BLOCK_ROWS) for start in range(0, len(self._positions), _BLOCK_ROWS)]
