@@ -28,17 +28,20 @@ def check_out(commit: str, folder: Path) -> Path:
     return folder
 
 
-def seconds_of(code: Path, kernels: Path) -> float:
-    """One run with the packages in the folder `code`."""
+def environment_of(code: Path, kernels: Path) -> dict[str, str]:
+    """For commands that use the packages in the folder `code`."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    environment["PYTHONPATH"] = os.pathsep.join(str(code / package) for package in PACKAGES)
-    environment["NUMBA_CACHE_DIR"] = str(kernels)
+    path = os.pathsep.join(str(code / package) for package in PACKAGES)
+    return environment | {"PYTHONPATH": path, "NUMBA_CACHE_DIR": str(kernels)}
+
+
+def seconds_of(code: Path, kernels: Path) -> float:
     with TemporaryDirectory() as output:
         began = time.perf_counter()
         subprocess.run(
             [sys.executable, "-m", "metisfl", "run", "federation.yaml", "--output", f"{output}/run"],
             cwd=ROOT / "examples/study",
-            env=environment,
+            env=environment_of(code, kernels),
             stdout=subprocess.DEVNULL,
             check=True,
         )
