@@ -48,7 +48,9 @@ def main() -> int:
     """Handle requests until the input is closed. In each forked process, run the learner."""
     # Imports hardly create garbage, and take a tenth longer with collections.
     gc.disable()
-    _preload(os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0], _FOR_TABLES if "tables" in sys.argv else ())
+    _preload(
+        os.environ.get(LearnerVariable.ENTRYPOINT, "").partition(":")[0], _FOR_TABLES if "tables" in sys.argv else ()
+    )
     # Collections in the learners ignore these modules, so most of their memory stays shared.
     gc.freeze()
     if len(list(Path("/proc/self/task").iterdir())) > 1:

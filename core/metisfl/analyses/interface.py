@@ -60,7 +60,7 @@ class Question(Mapping[str, NDArray[Any]]):
         if (
             array is None
             or array.shape != shape
-            or not ((array >= np.float64(low)) & (array <= np.float64(high))).all()
+            or (array.size and not low <= float(array.min()) <= float(array.max()) <= high)
         ):
             raise AnalysisError(f"the question needs '{name}' with shape {shape} and values from {low:g} to {high:g}")
         return array

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 from itertools import combinations, islice
 from typing import Annotated, Any, Literal, NamedTuple, Self, TypeAlias
 
@@ -321,6 +322,7 @@ Asked: TypeAlias = Annotated[Census | Step, Field(discriminator="kind")]
 _ASKED: TypeAdapter[Asked] = TypeAdapter(Asked)
 
 
+@lru_cache(maxsize=1)
 def read_asked(text: str | bytes) -> Asked:
-    """From JSON. Raises ValueError."""
+    """From JSON. The last one is kept, because a site reads it before, for and after its answer. Raises ValueError."""
     return _ASKED.validate_json(text)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, fields
+from dataclasses import fields
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.roster import Announcement
 
 
 def to_message(announcement: Announcement) -> pb.MaskingKeys:
-    return pb.MaskingKeys(**asdict(announcement))
+    return pb.MaskingKeys(**vars(announcement))
 
 
 def from_message(message: pb.MaskingKeys) -> Announcement:

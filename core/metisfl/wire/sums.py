@@ -7,6 +7,7 @@ learners add up without a carry. All sums stay below 2³⁰ in magnitude, so a m
 from __future__ import annotations
 
 from dataclasses import dataclass
+from operator import lshift
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +16,7 @@ PIECE_BITS = 20
 PIECES = 20
 MAX_WIDE = 1 << (PIECE_BITS * PIECES - 1)
 MAX_COUNT = 1 << 30
+_SHIFTS = range(0, PIECE_BITS * PIECES, PIECE_BITS)
 
 
 class SumError(ValueError):
@@ -53,7 +55,7 @@ class Summands:
             for number in self.wide
             for index in range(PIECES)
         ]
-        return np.concatenate([np.array(pieces, np.int64), self.counts]).astype("<i4").view("<u4")
+        return np.concatenate([np.array(pieces, np.int64), self.counts], dtype="<i4", casting="unsafe").view("<u4")
 
     @classmethod
     def zeros(cls, shape: Shape) -> Summands:
@@ -62,13 +64,10 @@ class Summands:
     @classmethod
     def of(cls, total: NDArray[np.int64], shape: Shape, contributors: int = 1) -> Summands:
         """From the sum of the contributors' words, taken as signed. Raises SumError if they cannot have this sum."""
-        pieces, counts = np.split(total, [shape.wide * PIECES])
+        pieces, counts = total[: shape.wide * PIECES], total[shape.wide * PIECES :]
         if np.abs(pieces).max(initial=0) > contributors << PIECE_BITS or not _are_counts(counts):
             raise SumError("the sum is out of range: a mask was left over, or the counts are too large")
-        wide = (
-            sum(piece << PIECE_BITS * index for index, piece in enumerate(number))
-            for number in pieces.reshape(-1, PIECES).tolist()
-        )
+        wide = (sum(map(lshift, number, _SHIFTS)) for number in pieces.reshape(-1, PIECES).tolist())
         return cls(tuple(wide), counts)
 
     @classmethod

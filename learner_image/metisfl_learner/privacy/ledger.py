@@ -133,6 +133,8 @@ class Ledger:
 
     async def sum(self, message: pb.SumMessage) -> None:
         """A step of a sum for statistics or analyses. Size and digest are those of the masked values."""
+        if self._file is None:
+            return
         for warning in message.warnings:
             await self.record("warning", **fields_of(warning))
         if message.values:
@@ -142,6 +144,8 @@ class Ledger:
             await self.record("failure", taskId=message.task_id, message=message.failure)
         elif message.HasField("masking"):
             await self.message(pb.LearnerMessage(masking=message.masking))
+        if message.HasField("following"):
+            await self.message(pb.LearnerMessage(masking=message.following))
 
     async def upload(self, result: Result, content: Content) -> None:
         """Size and digest are those of the values after encoding, masks and encryption, before compression."""

@@ -1,7 +1,8 @@
 """The learner's part in secure aggregation: responds to the controller's steps, and masks results before they are sent.
 
 There is one session at a time, that of the latest TRAIN task. A new session ends the previous one, whose sum can then
-no longer be opened. Secrets are only kept in memory (`metisfl.secure_aggregation`).
+no longer be opened. The keys of the following sum may be exchanged earlier, but they mask nothing until its question
+begins that session. Secrets are only kept in memory (`metisfl.secure_aggregation`).
 """
 
 from __future__ import annotations
@@ -95,28 +96,42 @@ class Masks(Protection):
         self._threads = threads
         self._warn = warn
         self._session: _Session | None = None
+        self._following: _Session | None = None
 
     def begin(self, task_id: str) -> pb.LearnerMessage:
         """A TRAIN task has arrived: create and announce its keys, unless it already has some."""
         if self._session is None or self._session.task_id != task_id:
-            secrets = LearnerSession(self._identities)
-            reply = pb.MaskingReply(task_id=task_id, keys=to_message(secrets.announcement))
-            self._session = _Session(task_id, secrets, reply, asyncio.Event())
+            prepared, self._following = self._following, None
+            self._session = prepared if prepared and prepared.task_id == task_id else self._new_session(task_id)
         return pb.LearnerMessage(masking=self._session.reply)
+
+    def _new_session(self, task_id: str) -> _Session:
+        secrets = LearnerSession(self._identities)
+        reply = pb.MaskingReply(task_id=task_id, keys=to_message(secrets.announcement))
+        return _Session(task_id, secrets, reply, asyncio.Event())
+
+    def prepare_sum(self, following: pb.FollowingSum) -> pb.MaskingReply | None:
+        if not following.HasField("roster"):
+            self._following = self._new_session(following.task_id)
+            return self._following.reply
+        try:
+            reply = self._reply(self._following, following.task_id, pb.MaskingStep(roster=following.roster))
+        except SecureAggregationError:
+            return None  # The controller repeats the exchange after the question, and then learns the reason.
+        return reply and reply.masking
 
     def unacknowledged(self) -> pb.LearnerMessage | None:
         return None if self._session is None else pb.LearnerMessage(masking=self._session.reply)
 
     def respond(self, step: pb.Task) -> pb.LearnerMessage | None:
-        return self._reply(step.task_id, step.masking)
+        return self._reply(self._session, step.task_id, step.masking)
 
     def opens_sum(self, step: pb.Task) -> bool:
         return step.masking.HasField("contributors")
 
-    def _reply(self, task_id: str, step: pb.MaskingStep) -> pb.LearnerMessage | None:
+    def _reply(self, session: _Session | None, task_id: str, step: pb.MaskingStep) -> pb.LearnerMessage | None:
         """The response to the controller's next step; None if it needs none. Steps may be repeated after an interrupted
         stream. Raises SecureAggregationError."""
-        session = self._session
         if session is None or session.task_id != task_id:
             raise SecureAggregationError("the keys are gone: this learner was restarted, or has a newer task")
         match step.WhichOneof("step"):

@@ -29,11 +29,15 @@ class Protection(ABC):
     @abstractmethod
     def protect_sum(self, task_id: str, question: str, words: NDArray[np.uint32]) -> NDArray[np.uint32]:
         """What to send as this learner's part of an exact sum (`metisfl.wire.sums`), once the exchange of this task has
-        no reply any more. Called in a thread. Raises SecureAggregationError."""
+        no reply any more. Raises SecureAggregationError."""
 
     def attest_sum(self, task_id: str) -> bytes:
         """The signature to send with what `protect_sum` has returned, if the learner has an identity key."""
         return b""
+
+    def prepare_sum(self, following: pb.FollowingSum) -> pb.MaskingReply | None:
+        """The reply to a step of an exchange whose question has not arrived yet; None if this learner declines."""
+        return None
 
     async def read(self, received: ReceivedModel, version: int, layout: Layout) -> ReceivedModel:
         """The model in a downloaded version. Raises EncryptionError."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -23,6 +23,8 @@ from metisfl_learner.user_code.worker import Worker
 if TYPE_CHECKING:
     from metisfl_learner.privacy.analyses import AnalysesGate
     from metisfl_learner.privacy.questions import StatisticsGate
+
+_COMPUTING = "computing statistics"
 
 
 @dataclass(eq=False)
@@ -47,7 +49,10 @@ class SumsSession:
         while not (task := await stream.receive()).HasField("end"):
             self.on_contact()
             if not task.HasField("wait"):
-                await stream.send(self.warnings.attach(await self._reply(task)))
+                reply = await self._reply(task)
+                if task.HasField("following") and (prepared := self.protection.prepare_sum(task.following)):
+                    reply.following.CopyFrom(prepared)
+                await stream.send(self.warnings.attach(reply))
             elif task.wait != self._logged:
                 self._logged = task.wait
                 self.log.info("%s", task.wait)
@@ -58,11 +63,14 @@ class SumsSession:
             if task.HasField("question"):
                 await self._compute(task.question)
                 step = self.protection.begin(task.task_id)
+                if task.HasField("shares"):
+                    shares = pb.MaskingStep(shares=task.shares)
+                    step = self.protection.respond(pb.Task(task_id=task.task_id, masking=shares))
             else:
                 step = self.protection.respond(pb.Task(task_id=task.task_id, masking=task.masking))
             if step is not None:
                 return pb.SumMessage(task_id=task.task_id, masking=step.masking)
-            words = await asyncio.to_thread(self.protection.protect_sum, task.task_id, self._question, self._words)
+            words = self.protection.protect_sum(task.task_id, self._question, self._words)
             attestation = self.protection.attest_sum(task.task_id)
             return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
         except ValueError as error:
@@ -75,8 +83,12 @@ class SumsSession:
             # Evaluators have no protection, and the controller decides who is one.
             raise ValueError("this learner has joined as an evaluator, and sends no statistics")
         if question != self._question:
-            rows = await self.worker.run(contribution.count_rows, "computing statistics")
-            await asyncio.to_thread(self.gate.begin_answer, question, rows)
-            answer = await self.worker.run(lambda: contribution.answer(question), "computing statistics")
-            answer = await asyncio.to_thread(self.gate.release_answer, question, answer)
-            self._words, self._question = answer.words(), question
+            if (rows := contribution.rows) is None:
+                rows = await self.worker.run(contribution.count_rows, _COMPUTING)
+            self._words = await self.worker.run(partial(self._answer, contribution, question, rows), _COMPUTING)
+            self._question = question
+
+    def _answer(self, contribution: Contribution, question: str, rows: int) -> NDArray[np.uint32]:
+        """One call in the learner's thread, because each change of threads takes as long as a small answer."""
+        self.gate.begin_answer(question, rows)
+        return self.gate.release_answer(question, contribution.answer(question)).words()

@@ -78,6 +78,15 @@ def test_each_has_its_own_random_numbers_of_pytorch(
     assert first != second
 
 
+def test_learners_that_read_tables_are_forked_with_pandas(tmp_path: Path, environment: dict[str, str]) -> None:
+    (tmp_path / "user_code.py").write_text("import sys\nprint('loaded:', {'pandas', 'pyarrow'} <= sys.modules.keys())")
+    with ProcessGroup(tmp_path) as group:
+        group.prepare_to_fork(environment, tables=True)
+        learner = start(group, environment, "0")
+        assert isinstance(learner, ForkedProcess)
+        eventually(lambda: learner.log.exists() and "loaded: True" in learner.log.read_text(), "the module has run")
+
+
 def test_the_exit_status_and_the_reason_arrive(
     tmp_path: Path, group: ProcessGroup, environment: dict[str, str]
 ) -> None:

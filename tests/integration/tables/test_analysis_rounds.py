@@ -8,6 +8,7 @@ import json
 import sqlite3
 import tarfile
 import threading
+from collections import Counter
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
 
@@ -27,10 +28,12 @@ from metisfl.sites.policy import PolicySpec
 from metisfl.spec import parse_federation
 from metisfl.spec.studies import ENTRYPOINT
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
+from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_learner.adapters.statistics import StatisticsLearner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
@@ -190,6 +193,46 @@ async def test_no_total_is_opened_without_a_contributor_who_is_named(tmp_path, o
     assert (status["state"], status["reason"]) == ("Failed", "AnalysisFailed")
     assert "have not returned: site-3" in status["message"]
     assert len(opened) == 2  # the census and step 1
+
+
+@pytest.mark.parametrize(
+    ("prepare", "round_trips"),
+    [
+        (Masks.prepare_sum, [4, 2, 2]),
+        (lambda *_: None, [4, 4, 4]),
+        (lambda *_: pb.MaskingReply(keys=pb.MaskingKeys(mask_key=b"short")), [4, 4, 4]),
+    ],
+    ids=["current", "earlier", "invalid"],
+)
+async def test_a_masked_sum_exchanges_the_keys_of_the_following_one(tmp_path, monkeypatch, prepare, round_trips):
+    asked, ask = Counter(), SumStreams.ask
+
+    def count(self, tasks, *others):
+        asked[next(iter(tasks.values())).task_id] += 1
+        return ask(self, tasks, *others)
+
+    monkeypatch.setattr(SumStreams, "ask", count)
+    monkeypatch.setattr(Masks, "prepare_sum", prepare)
+    async with federation_of(tmp_path, 3, study(**MASKS)) as (start, api):
+        await asyncio.gather(start(0, gate=policy(tmp_path / "gate", analyses=[SPREAD])), start(1), start(2))
+        assert_spread((await get(api, "analyses"))["dose"], range(3))
+    assert list(asked.values()) == round_trips
+    for task_id in asked:
+        steps = [entry["step"] for entry in entries(tmp_path / "gate", "masking") if entry["taskId"] == task_id]
+        assert steps[-3:] == ["keys", "shares", "opened"]
+
+
+async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_path, opened, hold):
+    async with federation_of(tmp_path, 3, study(spread("dose"), spread("age"), **MASKS)) as (start, api):
+        *staying, leaving = map(start, range(3))
+        await asyncio.to_thread(HELD.wait, 60)
+        leaving.cancel()
+        await asyncio.wait([leaving])
+        HOLD.clear()
+        await asyncio.gather(*staying, start(2))
+        for column, result in (await get(api, "analyses")).items():
+            assert_spread(result, range(3), column)
+    assert len(opened) == 5
 
 
 @pytest.mark.parametrize("changed", [False, True], ids=["same-rows", "changed-row"])

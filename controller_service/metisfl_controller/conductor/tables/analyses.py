@@ -43,6 +43,7 @@ class Analyses(SumsHost[Asked]):
         table = spec.derived_table
         assert table is not None
         super().__init__(services)
+        self.rounds.looks_ahead = True
         self.document = AnalysesDocument({})
         """The results so far. It is replaced when there is another one."""
         self._entries, self._table = {entry.name: entry for entry in spec.analyses}, table
@@ -121,9 +122,15 @@ class Analyses(SumsHost[Asked]):
         stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
         step = Step.model_validate_json(stored) if stored else await asyncio.to_thread(course.first, self.document.root)
         while True:
-            # Stored before it is asked: a user's analysis may compute another question from the same total.
-            await self._committed.in_store(partial(write, question=step.to_json()))
-            found = await asyncio.to_thread(course.after, step, await self._total(step))
+            storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
+            try:
+                # A user's analysis may compute another question from the same total, so its question is stored before
+                # it is asked. After a crash, a built-in one may repeat a step, and arrives at the same question.
+                if entry.entrypoint is not None:
+                    await storing
+                found = await asyncio.to_thread(course.after, step, await self._total(step))
+            finally:
+                await storing
             if not isinstance(found, Step):
                 break
             step = found

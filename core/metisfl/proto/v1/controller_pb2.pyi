@@ -2006,6 +2006,8 @@ class SumTask(_message.Message):
     MASKING_FIELD_NUMBER: _builtins.int
     WAIT_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
+    FOLLOWING_FIELD_NUMBER: _builtins.int
+    SHARES_FIELD_NUMBER: _builtins.int
     task_id: _builtins.str
     question: _builtins.str
     """What to add up, as JSON (metisfl.tables.questions, or with analyses metisfl.analyses.sums). The reply has the
@@ -2019,6 +2021,16 @@ class SumTask(_message.Message):
 
     @_builtins.property
     def end(self) -> Global___SumsEnd: ...
+    @_builtins.property
+    def following(self) -> Global___FollowingSum:
+        """With `masking`: a step of the key exchange for the following sum, which then takes two round trips instead of four.
+        A learner may ignore it, as those of release 0.3.0 do.
+        """
+
+    @_builtins.property
+    def shares(self) -> Global___Shares:
+        """With `question`, if this sum's keys were exchanged in that way: as in MaskingStep. The reply has the masked values."""
+
     def __init__(
         self,
         *,
@@ -2027,16 +2039,43 @@ class SumTask(_message.Message):
         masking: Global___MaskingStep | None = ...,
         wait: _builtins.str = ...,
         end: Global___SumsEnd | None = ...,
+        following: Global___FollowingSum | None = ...,
+        shares: Global___Shares | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "masking", b"masking", "question", b"question", "step", b"step", "wait", b"wait"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "following", b"following", "masking", b"masking", "question", b"question", "shares", b"shares", "step", b"step", "wait", b"wait"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "masking", b"masking", "question", b"question", "step", b"step", "task_id", b"task_id", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "following", b"following", "masking", b"masking", "question", b"question", "shares", b"shares", "step", b"step", "task_id", b"task_id", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_step: _TypeAlias = _typing.Literal["question", "masking", "wait", "end"]  # noqa: Y015
     _WhichOneofArgType_step: _TypeAlias = _typing.Literal["step", b"step"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_step) -> _WhichOneofReturnType_step | None: ...
 
 Global___SumTask: _TypeAlias = SumTask  # noqa: Y015
+
+@_typing.final
+class FollowingSum(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    ROSTER_FIELD_NUMBER: _builtins.int
+    task_id: _builtins.str
+    @_builtins.property
+    def roster(self) -> Global___Roster:
+        """Without it, the learner replies with its keys, and with it, with its shares."""
+
+    def __init__(
+        self,
+        *,
+        task_id: _builtins.str = ...,
+        roster: Global___Roster | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["roster", b"roster"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["roster", b"roster", "task_id", b"task_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FollowingSum: _TypeAlias = FollowingSum  # noqa: Y015
 
 @_typing.final
 class SumsEnd(_message.Message):
@@ -2072,6 +2111,7 @@ class SumMessage(_message.Message):
     MASKING_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    FOLLOWING_FIELD_NUMBER: _builtins.int
     ATTESTATION_FIELD_NUMBER: _builtins.int
     lease_id: _builtins.str
     task_id: _builtins.str
@@ -2087,6 +2127,10 @@ class SumMessage(_message.Message):
     def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___LearnerWarning]:
         """As in LearnerMessage. A learner may never open a Tasks stream."""
 
+    @_builtins.property
+    def following(self) -> Global___MaskingReply:
+        """The reply to `following`."""
+
     def __init__(
         self,
         *,
@@ -2096,11 +2140,12 @@ class SumMessage(_message.Message):
         masking: Global___MaskingReply | None = ...,
         failure: _builtins.str = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
+        following: Global___MaskingReply | None = ...,
         attestation: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "masking", b"masking", "reply", b"reply", "values", b"values"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure", "following", b"following", "masking", b"masking", "reply", b"reply", "values", b"values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "failure", b"failure", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attestation", b"attestation", "failure", b"failure", "following", b"following", "lease_id", b"lease_id", "masking", b"masking", "reply", b"reply", "task_id", b"task_id", "values", b"values", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_reply: _TypeAlias = _typing.Literal["values", "masking", "failure"]  # noqa: Y015
     _WhichOneofArgType_reply: _TypeAlias = _typing.Literal["reply", b"reply"]  # noqa: Y015

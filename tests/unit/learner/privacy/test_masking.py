@@ -247,3 +247,32 @@ def test_tensors_that_are_not_trained_are_part_of_the_masked_vector(
 ) -> None:
     (tensor,) = TRANSPORT.upload_sections(Layout.of(arrays, frozen=frozen)).model.layout.tensors
     assert tensor.shape == (3 + 6 * (2 if frozen else 3),)
+
+
+def prepared(min_contributors: int = 3) -> tuple[list[Masks], list[pb.MaskingReply | None]]:
+    """Three learners that were asked for the keys and shares of the sum "next", and their last replies."""
+    sites = [Masks(pb.SecureAggregation(min_contributors=min_contributors), 1, Mock()) for _ in range(3)]
+    keys = [reply.keys for site in sites if (reply := site.prepare_sum(pb.FollowingSum(task_id="next")))]
+    rosters = (pb.Roster(session="next", members=keys, position=at, min_contributors=3) for at in range(3))
+    steps = (pb.FollowingSum(task_id="next", roster=roster) for roster in rosters)
+    return sites, list(map(Masks.prepare_sum, sites, steps))
+
+
+def test_prepared_keys_mask_one_vector_and_only_after_their_question() -> None:
+    (site, *_), replies = prepared()
+    sent = [(at, share) for at, reply in enumerate(replies) if reply for share in reply.shares.shares]
+    mine = pb.Shares(shares=[{"position": at, "content": each.content} for at, each in sent if each.position == 0])
+    step, words = pb.Task(task_id="next", masking=pb.MaskingStep(shares=mine)), np.zeros(8, np.uint32)
+    for too_early in (lambda: site.respond(step), lambda: site.protect_sum("next", "question", words)):
+        with pytest.raises(SecureAggregationError, match="keys"):
+            too_early()
+    site.begin("next")
+    assert site.respond(step) is None
+    assert site.protect_sum("next", "question", words).any()
+    site.begin("next")
+    with pytest.raises(SecureAggregationError, match="masks one update"):
+        site.protect_sum("next", "another question", words)
+
+
+def test_no_secret_is_shared_ahead_for_a_sum_of_too_few_learners() -> None:
+    assert prepared(min_contributors=4)[1] == [None] * 3

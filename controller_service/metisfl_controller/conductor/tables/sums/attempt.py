@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Set
+from collections.abc import Callable, Mapping, Set
+from contextlib import suppress
+from typing import Any
 
 import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.secure_aggregation.keys import SIGNATURE_BYTES
 from metisfl.secure_aggregation.masks import apply_masks
-from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
-from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.sums import Shape, Summands, signed_words
 from metisfl_controller.conductor.summation.masking_steps import share_contents, shares_message
+from metisfl_controller.conductor.tables.sums.exchange import Exchange
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.training.masked.key_exchange import STEP_SECONDS
 
@@ -71,7 +72,8 @@ class ClearAttempt:
 
 
 class MaskedAttempt(ClearAttempt):
-    """Learners announce their keys once they have computed their values."""
+    """Learners announce their keys once they have computed their values, unless an earlier attempt has `prepared` an
+    exchange among the same learners. With `looks_ahead`, this attempt prepares one in its last two round trips."""
 
     _unmasking: Unmasking
     """Set by `collect`."""
@@ -84,78 +86,79 @@ class MaskedAttempt(ClearAttempt):
         shape: Shape,
         seconds: float,
         min_contributors: int,
+        prepared: Exchange | None = None,
+        *,
+        looks_ahead: bool = False,
     ) -> None:
         super().__init__(streams, learners, question, shape, seconds)
-        self._min_contributors = min_contributors
-        self._positions: dict[str, int] = {}
+        if prepared is None or not prepared.is_complete_for(self._members, min_contributors):
+            prepared = Exchange(self._members, min_contributors)
+        self._exchange, self._task_id = prepared, prepared.task_id
+        self.following = Exchange(self._members, min_contributors) if looks_ahead else None
         self._attestations: dict[int, bytes] = {}
 
     async def collect(self) -> Set[str]:
-        roster = await self._fix_roster()
-        shares: dict[int, Mapping[int, bytes]] = {}
-        members = map(to_message, roster.members)
-        common = pb.Roster(session=roster.session, members=members, min_contributors=roster.min_contributors)
+        exchange, following = self._exchange, self.following
+        if exchange.shares:
+            tasks = {
+                learner: pb.SumTask(task_id=self._task_id, question=self._question, shares=exchange.shares_for(learner))
+                for learner in exchange.shares
+            }
+        else:
+            await self._exchange_keys()
+            tasks = {learner: self._task(shares=exchange.shares_for(learner)) for learner in exchange.shares}
+        if following is not None:
+            for task in tasks.values():
+                task.following.task_id = following.task_id
 
-        def with_roster(position: int) -> pb.MaskingStep:
-            step = pb.MaskingStep(roster=common)
-            step.roster.position = position
-            return step
-
-        def keep_shares(position: int, message: pb.SumMessage) -> None:
-            shares[position] = share_contents(message.masking.shares)
-
-        def with_shares(position: int) -> pb.MaskingStep:
-            mine = {sender: sent[position] for sender, sent in shares.items() if position in sent}
-            return pb.MaskingStep(shares=shares_message(mine))
-
-        def add(position: int, message: pb.SumMessage) -> None:
+        def add(learner: str, message: pb.SumMessage) -> None:
             self._total += signed_words(message.values, self._shape)
             if message.attestation:
-                self._attestations[position] = message.attestation[:SIGNATURE_BYTES]
+                self._attestations[exchange.positions[learner]] = message.attestation[:SIGNATURE_BYTES]
+            if following is not None:
+                with suppress(ValueError):  # A learner of release 0.3.0 sends no keys.
+                    following.add_keys(learner, message.following)
 
-        shared = await self._step(self._positions, with_roster, keep_shares, STEP_SECONDS)
-        self._contributors = await self._step(shared, with_shares, add, self._seconds)
-        self._unmasking = Unmasking(roster, shares.keys(), [self._positions[each] for each in self._contributors])
+        self._contributors = await self._ask(tasks, self._seconds, add)
+        shared, contributors = exchange.positions_of(exchange.shares.keys()), exchange.positions_of(self._contributors)
+        self._unmasking = Unmasking(exchange.roster, shared, contributors)
         return self._contributors
 
     async def open(self) -> Summands:
-        unmasking, confirmations = self._unmasking, dict[int, bytes]()
+        unmasking, positions, following = self._unmasking, self._exchange.positions, self.following
+        confirmations = dict[int, bytes]()
 
-        def contributors() -> Callable[[int], pb.MaskingStep]:
+        def with_contributors() -> dict[str, pb.SumTask]:
             signed = shares_message(confirmations).shares
             named = pb.Contributors(positions=sorted(unmasking.contributors), confirmations=signed)
-            return lambda _: pb.MaskingStep(contributors=named)
+            return {learner: self._task(contributors=named) for learner in self._contributors}
 
-        def confirm(position: int, message: pb.SumMessage) -> None:
-            confirmations[position] = message.masking.confirmed
+        def confirm(learner: str, message: pb.SumMessage) -> None:
+            confirmations[positions[learner]] = message.masking.confirmed
 
-        def answer(position: int, message: pb.SumMessage) -> None:
-            unmasking.add(position, share_contents(message.masking.opened))
+        def answer(learner: str, message: pb.SumMessage) -> None:
+            unmasking.add(positions[learner], share_contents(message.masking.opened))
+            if following is not None and message.following.HasField("shares"):
+                following.add_shares(learner, message.following)
 
         if unmasking.roster.has_identities:
-            await self._step(self._contributors, contributors(), confirm, STEP_SECONDS)
+            await self._ask(with_contributors(), STEP_SECONDS, confirm)
             confirmations = self._attestations | confirmations
-        await self._step(self._contributors, contributors(), answer, STEP_SECONDS)
+        tasks = with_contributors()
+        if following is not None and following.keys.keys() == self._members.keys():
+            with suppress(ValueError):  # The following sum then has its own exchange, which says what is wrong.
+                for learner, roster in following.rosters().items():
+                    tasks[learner].following.CopyFrom(pb.FollowingSum(task_id=following.task_id, roster=roster))
+        await self._ask(tasks, STEP_SECONDS, answer)
         words = self._total.astype(np.uint32)
         await asyncio.to_thread(lambda: apply_masks(words, unmasking.masks()))
         return Summands.of(words.view(np.int32).astype(np.int64), self._shape, len(self._contributors))
 
-    async def _fix_roster(self) -> Roster:
-        keys: dict[str, Announcement] = {}
-        await self._ask_question(lambda learner, message: keys.update({learner: from_message(message.masking.keys)}))
-        # In random order, because it determines the neighbours.
-        order = secrets.SystemRandom().sample(sorted(keys), len(keys))
-        self._positions = {learner: position for position, learner in enumerate(order)}
-        return Roster(self._task_id, tuple(keys[learner] for learner in order), self._min_contributors)
+    async def _exchange_keys(self) -> None:
+        exchange = self._exchange
+        await self._ask_question(lambda learner, message: exchange.add_keys(learner, message.masking))
+        tasks = {learner: self._task(roster=roster) for learner, roster in exchange.rosters().items()}
+        await self._ask(tasks, STEP_SECONDS, lambda learner, message: exchange.add_shares(learner, message.masking))
 
-    async def _step(
-        self,
-        learners: Iterable[str],
-        step_for: Callable[[int], pb.MaskingStep],
-        accept: Callable[[int, pb.SumMessage], None],
-        seconds: float,
-    ) -> Set[str]:
-        """`step_for` and `accept` identify learners by their position in the roster."""
-        positions = self._positions
-        tasks = {each: pb.SumTask(task_id=self._task_id, masking=step_for(positions[each])) for each in learners}
-        return await self._ask(tasks, seconds, lambda learner, message: accept(positions[learner], message))
+    def _task(self, **step: Any) -> pb.SumTask:
+        return pb.SumTask(task_id=self._task_id, masking=pb.MaskingStep(**step))

@@ -12,6 +12,7 @@ from metisfl.logs import ContextLogger
 from metisfl.text import shortened
 from metisfl.wire.sums import Shape, SumError, Summands
 from metisfl_controller.conductor.tables.sums.attempt import ClearAttempt, MaskedAttempt
+from metisfl_controller.conductor.tables.sums.exchange import Exchange
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number
@@ -53,6 +54,10 @@ class SumRounds:
     """By question, oldest first."""
 
     streams: SumStreams = field(default_factory=SumStreams)
+    looks_ahead: bool = False
+    """Whether each masked sum exchanges the keys of the following one, which needs the same contributors."""
+
+    _prepared: Exchange | None = None
 
     @property
     def present(self) -> Set[str]:
@@ -91,7 +96,12 @@ class SumRounds:
         plan = self.plan()
         if plan.min_contributors is None:
             return ClearAttempt(self.streams, learners, question, shape, plan.round_deadline)
-        return MaskedAttempt(self.streams, learners, question, shape, plan.round_deadline, plan.min_contributors)
+        seconds, least = plan.round_deadline, plan.min_contributors
+        attempt = MaskedAttempt(
+            self.streams, learners, question, shape, seconds, least, self._prepared, looks_ahead=self.looks_ahead
+        )
+        self._prepared = attempt.following
+        return attempt
 
     async def _complete(self, attempt: ClearAttempt, question: str, quorum: Quorum, *, patient: bool) -> Summands:
         contributors = frozenset(await attempt.collect())

@@ -1,0 +1,64 @@
+"""The exchange of keys and shares for one masked sum (`metisfl.secure_aggregation`)."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping, Set
+from functools import cached_property
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.secure_aggregation.roster import Announcement, Roster
+from metisfl.wire.announcements import from_message, to_message
+from metisfl_controller.conductor.summation.masking_steps import share_contents, shares_message
+from metisfl_controller.conductor.tables.sums.streams import SumStream
+
+
+class Exchange:
+    """Collects the learners' keys, and then their shares. The first use of `roster` ends the collection of keys."""
+
+    def __init__(self, members: Mapping[str, SumStream], min_contributors: int) -> None:
+        self.task_id = secrets.token_hex(16)
+        self.keys: dict[str, Announcement] = {}
+        self.shares: dict[str, Mapping[int, bytes]] = {}
+        """By sender, and by the position of the recipient."""
+        self._members, self._min_contributors = members, min_contributors
+
+    def is_complete_for(self, members: Mapping[str, SumStream], min_contributors: int) -> bool:
+        """Whether exactly these learners have shared their secrets. One with a new stream has lost its own."""
+        same = (members, min_contributors) == (self._members, self._min_contributors)
+        return same and self.shares.keys() == members.keys() == self.keys.keys()
+
+    def add_keys(self, learner: str, reply: pb.MaskingReply) -> None:
+        """Raises ValueError."""
+        self.keys[learner] = from_message(reply.keys)
+
+    def add_shares(self, learner: str, reply: pb.MaskingReply) -> None:
+        self.shares[learner] = share_contents(reply.shares)
+
+    @cached_property
+    def positions(self) -> Mapping[str, int]:
+        """In random order, because it determines the neighbours."""
+        order = secrets.SystemRandom().sample(sorted(self.keys), len(self.keys))
+        return {learner: position for position, learner in enumerate(order)}
+
+    @cached_property
+    def roster(self) -> Roster:
+        """Raises ValueError."""
+        return Roster(self.task_id, tuple(self.keys[learner] for learner in self.positions), self._min_contributors)
+
+    def positions_of(self, learners: Set[str]) -> list[int]:
+        return sorted(self.positions[learner] for learner in learners)
+
+    def rosters(self) -> dict[str, pb.Roster]:
+        """For each learner that has sent keys. Raises ValueError."""
+        members = [to_message(member) for member in self.roster.members]
+        return {
+            learner: pb.Roster(
+                session=self.task_id, members=members, position=position, min_contributors=self._min_contributors
+            )
+            for learner, position in self.positions.items()
+        }
+
+    def shares_for(self, learner: str) -> pb.Shares:
+        own = self.positions[learner]
+        return shares_message({self.positions[each]: sent[own] for each, sent in self.shares.items() if own in sent})
