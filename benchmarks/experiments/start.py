@@ -1,7 +1,7 @@
 """Times examples/study from the command to its end, against release 0.3.0: python -m benchmarks.experiments.start
 
-The release comes from this repository's history. Both versions run in turn. The first run of each is not counted,
-because it writes the bytecode that an installed package already has.
+The release comes from this repository's history. Both versions run their own example, in turn. The first run of each
+is not counted, because it writes the bytecode that an installed package already has.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ PACKAGES = ("core", "controller_service", "learner_image")
 
 
 def check_out(commit: str, folder: Path) -> Path:
-    command = ["git", "archive", commit, *PACKAGES]
+    command = ["git", "archive", commit, *PACKAGES, "examples/study"]
     archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, timeout=LIMIT_SECONDS, check=True).stdout
     subprocess.run(["tar", "-x", "-C", folder], input=archive, timeout=LIMIT_SECONDS, check=True)
     return folder
@@ -40,7 +40,7 @@ def seconds_of(code: Path, kernels: Path) -> float:
         began = time.perf_counter()
         subprocess.run(
             [sys.executable, "-m", "metisfl", "run", "federation.yaml", "--output", f"{output}/run"],
-            cwd=ROOT / "examples/study",
+            cwd=code / "examples/study",
             env=environment_of(code, kernels),
             stdout=subprocess.DEVNULL,
             check=True,
