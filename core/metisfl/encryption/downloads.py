@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from metisfl.encryption.errors import EncryptionError
-from metisfl.encryption.files import decrypt_file
 from metisfl.encryption.keys import ModelKey
 
 
@@ -22,6 +21,8 @@ def decrypting(target: Path, key: ModelKey | None, version: int | None) -> Itera
     if key is None or version == 0:
         yield target
         return
+    from metisfl.encryption.files import decrypt_file  # It imports NumPy, which would delay the start of each run.
+
     arrived = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
     try:
         yield arrived

@@ -15,7 +15,6 @@ from metisfl.host.platforms import usable_processors
 from metisfl.local.browser import open_page
 from metisfl.local.folder.address import SiteAddress
 from metisfl.local.folder.run_folder import RunFolder, RunFolderError, new_folder
-from metisfl.local.inputs import mock
 from metisfl.local.inputs.data_paths import with_data_paths
 from metisfl.local.inputs.initial_model import with_initial_model
 from metisfl.local.inputs.model_key import create_key, key_file_of
@@ -74,6 +73,8 @@ class Definition:
 
     def as_mock(self, output: Path) -> Definition:
         """For a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
+        from metisfl.local.inputs import mock  # It imports NumPy, which would delay the start of other runs.
+
         try:
             return replace(self, federation=mock.mocked(self.federation, output))
         except SpecError as error:
@@ -117,6 +118,8 @@ class Definition:
             create_key(key_file)
         with disk_errors(folder.root):
             if self.federation.is_mock:
+                from metisfl.local.inputs import mock
+
                 mock.write_tables(self.federation, folder.root)
             if self.source:
                 folder.write_source(self.source)

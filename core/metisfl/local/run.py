@@ -15,7 +15,6 @@ from metisfl.display.interface import Display
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.local.folder.run_folder import RunFolder
-from metisfl.local.inputs import mock
 from metisfl.local.plan import HostSettings, learners_environment
 from metisfl.local.processes.group import Launch, ProcessGroup
 from metisfl.local.processes.interrupts import Interrupted, Interrupts
@@ -78,6 +77,8 @@ def run_federation(
                         folder.check_room()
                     findings, refused_by = session.collect(), _refusing(supervisor)
                     if findings is not None and federation.is_mock:
+                        from metisfl.local.inputs import mock
+
                         findings = replace(findings, document=mock.marked(findings.document))
                 finally:
                     session.close()
