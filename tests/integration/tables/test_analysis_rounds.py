@@ -42,6 +42,7 @@ from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_site_policy import entries, policy
 from tests.integration.tables.test_statistics_rounds import COLUMNS, MASKS, frame, short_grace  # noqa: F401
 from tests.integration.test_groups_in_process import running
+from tests.unit.secure_aggregation.sessions import identities
 from tests.waiting import eventually, until
 
 SPREAD = f"{__name__}:Spread"
@@ -142,6 +143,19 @@ def opened(monkeypatch):
 
 
 @pytest.fixture
+def round_trips(monkeypatch):
+    """Their number for each attempt at a sum, by its task."""
+    counts, ask = Counter(), SumStreams.ask
+
+    def count(self, tasks, *others):
+        counts[next(iter(tasks.values())).task_id] += 1
+        return ask(self, tasks, *others)
+
+    monkeypatch.setattr(SumStreams, "ask", count)
+    return counts
+
+
+@pytest.fixture
 def hold():
     HOLD.set()
     HELD.clear()
@@ -196,7 +210,7 @@ async def test_no_total_is_opened_without_a_contributor_who_is_named(tmp_path, o
 
 
 @pytest.mark.parametrize(
-    ("prepare", "round_trips"),
+    ("prepare", "expected"),
     [
         (Masks.prepare_sum, [4, 2, 2]),
         (lambda *_: None, [4, 4, 4]),
@@ -204,22 +218,22 @@ async def test_no_total_is_opened_without_a_contributor_who_is_named(tmp_path, o
     ],
     ids=["current", "earlier", "invalid"],
 )
-async def test_a_masked_sum_exchanges_the_keys_of_the_following_one(tmp_path, monkeypatch, prepare, round_trips):
-    asked, ask = Counter(), SumStreams.ask
-
-    def count(self, tasks, *others):
-        asked[next(iter(tasks.values())).task_id] += 1
-        return ask(self, tasks, *others)
-
-    monkeypatch.setattr(SumStreams, "ask", count)
+async def test_a_masked_sum_prepares_the_keys_of_the_next(tmp_path, monkeypatch, round_trips, prepare, expected):
     monkeypatch.setattr(Masks, "prepare_sum", prepare)
     async with federation_of(tmp_path, 3, study(**MASKS)) as (start, api):
         await asyncio.gather(start(0, gate=policy(tmp_path / "gate", analyses=[SPREAD])), start(1), start(2))
         assert_spread((await get(api, "analyses"))["dose"], range(3))
-    assert list(asked.values()) == round_trips
-    for task_id in asked:
+    assert list(round_trips.values()) == expected
+    for task_id in round_trips:
         steps = [entry["step"] for entry in entries(tmp_path / "gate", "masking") if entry["taskId"] == task_id]
         assert steps[-3:] == ["keys", "shares", "opened"]
+
+
+async def test_identity_keys_confirm_sums_whose_keys_were_prepared(tmp_path, round_trips):
+    async with federation_of(tmp_path, 3, study(**MASKS)) as (start, api):
+        await asyncio.gather(*(start(number, identities=keys) for number, keys in enumerate(identities(3))))
+        assert_spread((await get(api, "analyses"))["dose"], range(3))
+    assert list(round_trips.values()) == [5, 3, 3]
 
 
 async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_path, opened, hold):
