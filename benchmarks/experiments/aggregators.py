@@ -24,10 +24,10 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.variables import ControllerVariable, LearnerVariable
+from metisfl_bench.cpu_time import cpu_seconds
 from metisfl_bench.fanin import SPARE_FILES, open_files
 from metisfl_bench.load import GROUP, Load
 from metisfl_bench.processes import BenchError, Process, Setup, controller, process
-from metisfl_bench.whole_learners import cpu_seconds
 
 LIMIT_SECONDS = 900.0
 CHUNK = 1 << 16

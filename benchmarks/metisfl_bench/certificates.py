@@ -17,6 +17,7 @@ from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE, KeyPair, key_pe
 from metisfl.tls.requests import make_request
 from metisfl.variables import ControllerVariable
 from metisfl.wire import rpc
+from metisfl_bench.references import Tls
 
 UID = "00000000-0000-4000-8000-00000000be4c"
 ENROL_SECONDS = 60.0
@@ -34,6 +35,12 @@ def prepared(directory: Path, group: str) -> CertificateFolder:
 def environment(certificates: CertificateFolder) -> dict[str, str]:
     """The variables of a controller with these certificates."""
     return {ControllerVariable.TLS_DIR: str(certificates.controller), ControllerVariable.FEDERATION_UID: UID}
+
+
+def for_references(certificates: CertificateFolder, group: str) -> Tls:
+    """The same certificates for bare sockets and streams, whose learners all show that of their group."""
+    learners = certificates.learners(group)
+    return Tls(controller=str(certificates.controller), learners=str(learners), server_name=server_name(UID))
 
 
 async def enrolled_channel(address: str, folder: Path, ordinal: int, options: Options) -> grpc.aio.Channel:

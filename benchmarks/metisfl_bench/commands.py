@@ -193,7 +193,7 @@ def round_command(
 
     One warm-up round is followed by --rounds timed rounds. The learners use the real protocol over loopback. Their
     uploads are encoded only once, and their downloads are discarded. With --tls, the same rounds first run without TLS
-    for comparison.
+    for comparison, and the same bytes are also sent over bare sockets and gRPC streams with the same TLS.
     """
     parameters_of_run = rounds.RoundBench(
         learners=learners,
@@ -289,7 +289,10 @@ def fanin_command(
     load_processes: int,
     as_json: bool,
 ) -> None:
-    """Measure many learners with a connection each: the controller's memory, and rounds relative to plain calls."""
+    """Measure many learners with a connection each: the controller's memory, and rounds relative to plain calls.
+
+    It also reports the time for each learner and round, and the CPU time of the controller and of the load in it.
+    """
     of_run = fanin.FanInBench(learners, participants, parameters, layout, rounds_, codec, load_processes)
     _report("fanin", as_json, lambda: fanin.run(of_run, _tell))
 

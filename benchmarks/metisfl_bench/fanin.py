@@ -16,14 +16,16 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 from metisfl_bench.bare import Bare
+from metisfl_bench.cpu_time import CpuLog
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import Load
 from metisfl_bench.processes import BenchError, Controller, Process, Setup, controller, process
-from metisfl_bench.rounds import cycles
+from metisfl_bench.rounds import borders, cycles
 
 POLL_SECONDS = 0.5
 
@@ -31,6 +33,9 @@ SPARE_FILES = 1000
 """Files a process has open besides its connections; far fewer, in truth."""
 
 Progress = Callable[[str], None]
+
+Costs = dict[str, float]
+"""Milliseconds for each learner and round: `round` on the clock, `controller_cpu` and `load_cpu`."""
 
 
 @dataclass(frozen=True)
@@ -53,10 +58,10 @@ def run(bench: FanInBench, tell: Progress) -> dict[str, Any]:
         raise BenchError("fan-in takes two learners or more: the last one starts the round")
     layout = LAYOUTS[bench.layout](bench.parameters)
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name, open_files(bench.learners + SPARE_FILES):
-        seconds = _rounds(bench, _folder(name, "rounds"), tell)
+        seconds, of_participants = _rounds(bench, _folder(name, "rounds"), tell)
         bare = _bare(bench, _folder(name, "bare"), tell)
         # Last, when the kernels lie compiled: what a compiler leaves behind would be room for connections.
-        memory = _memory(bench, _folder(name, "memory"), tell)
+        memory, of_first, of_second = _memory(bench, _folder(name, "memory"), tell)
     median, bare_median = statistics.median(seconds), statistics.median(bare)
     return {
         **{name: value for name, value in asdict(bench).items() if name != "timeout_seconds"},
@@ -69,11 +74,21 @@ def run(bench: FanInBench, tell: Progress) -> dict[str, Any]:
         "bare_seconds": bare,
         "fraction_of_bare": bare_median / median,
         "round_seconds_per_learner": median / bench.participants,
+        "milliseconds_per_learner": {
+            "participants": of_participants,
+            "first_of_all": of_first,
+            "second_of_all": of_second,
+        },
+        "first_over_second_round": of_first["round"] / of_second["round"],
+        "per_learner_all_over_participants": memory["second_round_of_all_seconds"]
+        / bench.learners
+        / (median / bench.participants),
     }
 
 
-def _memory(bench: FanInBench, directory: Path, tell: Progress) -> dict[str, Any]:
-    """The controller's resident memory: alone, with all learners idle, and after two rounds of all of them."""
+def _memory(bench: FanInBench, directory: Path, tell: Progress) -> tuple[dict[str, Any], Costs, Costs]:
+    """The controller's resident memory: alone, with all learners idle, and after two rounds of all of them. Then the
+    costs of these rounds."""
     # A third round is opened and never done, so that the learners stay connected.
     setup = Setup(learners=bench.learners, rounds=3, codec=bench.codec)
     deadline = time.monotonic() + bench.timeout_seconds
@@ -93,10 +108,16 @@ def _memory(bench: FanInBench, directory: Path, tell: Progress) -> dict[str, Any
         connecting = time.monotonic() - started
         idle_memory = running.memory("VmRSS")
         loads.append(start(idle, 1))
-        _until(running, loads, deadline, tell, "rounds committed", "metisfl_rounds_committed_total", 2)
+        with _cpu_log(running, loads) as cpu:
+            _until(running, loads, deadline, tell, "rounds committed", "metisfl_rounds_committed_total", 2)
         after = running.memory("VmRSS")
-        first, second = cycles(running.rounds())
-        return {
+        documents = running.rounds()
+        first, second = cycles(documents)
+        of_first, of_second = (
+            _costs(cpu, running, loads, start, end, bench.learners)
+            for start, end in itertools.pairwise(borders(documents))
+        )
+        figures = {
             "connections": bench.learners,
             "connect_seconds": connecting,
             "controller_rss_mb_alone": alone / 1e6,
@@ -107,10 +128,11 @@ def _memory(bench: FanInBench, directory: Path, tell: Progress) -> dict[str, Any
             "round_of_all_seconds": first,
             "second_round_of_all_seconds": second,
         }
+        return figures, of_first, of_second
 
 
-def _rounds(bench: FanInBench, directory: Path, tell: Progress) -> list[float]:
-    """Seconds of every timed round of the participants."""
+def _rounds(bench: FanInBench, directory: Path, tell: Progress) -> tuple[list[float], Costs]:
+    """Seconds of every timed round of the participants, and the mean costs."""
     setup = Setup(learners=bench.participants, rounds=bench.rounds + 1, codec=bench.codec)
     tell(f"rounds of {bench.participants} learners")
     with contextlib.ExitStack() as stack:
@@ -119,11 +141,27 @@ def _rounds(bench: FanInBench, directory: Path, tell: Progress) -> list[float]:
             stack.enter_context(_load(bench, running.grpc, directory, first, count))
             for first, count in shares(bench.participants, bench.load_processes)
         ]
-        _ended(loads, bench.timeout_seconds)
+        with _cpu_log(running, loads) as cpu:
+            _ended(loads, bench.timeout_seconds)
         documents = running.rounds()
     if len(documents) != setup.rounds:
         raise BenchError(f"{len(documents)} of {setup.rounds} rounds were committed")
-    return cycles(documents)[1:]
+    times = borders(documents)
+    return cycles(documents)[1:], _costs(cpu, running, loads, times[1], times[-1], bench.participants * bench.rounds)
+
+
+def _cpu_log(running: Controller, loads: list[Process]) -> CpuLog:
+    return CpuLog([each.popen.pid for each in (running.process, *loads)])
+
+
+def _costs(cpu: CpuLog, running: Controller, loads: list[Process], start: datetime, end: datetime, tasks: int) -> Costs:
+    span = start.timestamp(), end.timestamp()
+    seconds = {
+        "round": (end - start).total_seconds(),
+        "controller_cpu": cpu.between([running.process.popen.pid], *span),
+        "load_cpu": cpu.between([load.popen.pid for load in loads], *span),
+    }
+    return {name: 1000 * value / tasks for name, value in seconds.items()}
 
 
 def _bare(bench: FanInBench, directory: Path, tell: Progress) -> list[float]:

@@ -1,7 +1,8 @@
 """What a round is compared with: the same bytes between two processes that do nothing else with them.
 
-`sockets` does it over plain TCP and `stream` over gRPC. Each is a program: with the argument `serve` it prints its port
-and has the model; with a port and `Exchange` as JSON it is the learners, and prints the seconds of every cycle.
+`sockets` does it over TCP and `stream` over gRPC. Each is a program whose second argument is an `Exchange` as JSON. If
+the first is `serve`, it prints its port and has the model. If that is a port, it is the learners, and prints the
+seconds of every cycle.
 """
 
 from __future__ import annotations
@@ -10,12 +11,34 @@ import json
 import statistics
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypedDict
 
 from metisfl_bench.processes import BenchError, process
 
 Reference = Literal["sockets", "stream"]
 REFERENCES: tuple[Reference, ...] = ("sockets", "stream")
+
+CIPHER_SUITE = "TLS_AES_128_GCM_SHA256"
+"""What grpcio chooses on processors with instructions for AES. OpenSSL would choose the slower AES-256."""
+
+# Python's `ssl` cannot set the suites of TLS 1.3.
+_OPENSSL_CONFIGURATION = f"""\
+openssl_conf = library
+[library]
+ssl_conf = ssl
+[ssl]
+system_default = connections
+[connections]
+Ciphersuites = {CIPHER_SUITE}
+"""
+
+
+class Tls(TypedDict):
+    """The folders with the certificates of the two sides, and the name in the controller's."""
+
+    controller: str
+    learners: str
+    server_name: str
 
 
 @dataclass(frozen=True)
@@ -28,6 +51,7 @@ class Exchange:
     cycles: int
     shared_connection: bool = False
     """Only gRPC can have several streams in one connection."""
+    tls: Tls | None = None
 
     def bytes_per_second(self, measured: list[float]) -> float:
         """Both directions together, by the median cycle; the first warms up."""
@@ -36,12 +60,15 @@ class Exchange:
 
 def measure(reference: Reference, exchange: Exchange, directory: Path, seconds: float = 600.0) -> list[float]:
     """Seconds of every cycle: all downloads, then all uploads. Raises BenchError."""
-    program = ["-m", f"metisfl_bench.{reference}"]
-    with process([*program, "serve"], directory) as server:
+    program, argument = ["-m", f"metisfl_bench.{reference}"], json.dumps(asdict(exchange))
+    configuration = directory / "openssl.cnf"
+    configuration.write_text(_OPENSSL_CONFIGURATION)
+    environment = {"OPENSSL_CONF": str(configuration)}
+    with process([*program, "serve", argument], directory, environment=environment) as server:
         assert server.popen.stdout
         port = server.popen.stdout.readline().strip()
         server.check()
-        with process([*program, port, json.dumps(asdict(exchange))], directory) as learners:
+        with process([*program, port, argument], directory, environment=environment) as learners:
             assert learners.popen.stdout
             line = learners.popen.stdout.readline()
             learners.wait(seconds)

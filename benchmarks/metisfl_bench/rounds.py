@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from metisfl.wire.codecs import Codec, Encoding
-from metisfl_bench.certificates import environment, prepared
+from metisfl_bench.certificates import environment, for_references, prepared
 from metisfl_bench.isolation import memory_cgroup, network
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP, Load
@@ -79,15 +79,26 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
             result |= {**clear, "tls_ratio": seconds / clear["clear_text_seconds_median"]}
         if bench.references and bench.shaped is None:
             nbytes = Encoding(layout, Codec(bench.codec)).nbytes
-            exchange = Exchange(bench.learners, nbytes, bench.rounds + 1, bench.shared_connection)
-            for reference in REFERENCES:
-                tell(f"measuring the bare {reference}")
-                bare = exchange.bytes_per_second(measure(reference, exchange, directory, bench.timeout_seconds))
-                result |= {
-                    f"{reference}_bytes_per_second": bare,
-                    f"fraction_of_{reference}": bytes_moved / seconds / bare,
-                }
+            result |= _references(bench, nbytes, bytes_moved / seconds, directory, tell)
         return result
+
+
+def _references(bench: RoundBench, nbytes: int, rate: float, directory: Path, tell: Progress) -> dict[str, float]:
+    """How rounds that move `rate` bytes per second compare with bare sockets and streams."""
+    figures: dict[str, float] = {}
+    clear = Exchange(bench.learners, nbytes, bench.rounds + 1, bench.shared_connection)
+    if bench.tls:
+        # First, so that they are measured right after the rounds.
+        secure = replace(clear, shared_connection=False, tls=for_references(prepared(directory, GROUP), GROUP))
+        for reference in REFERENCES:
+            tell(f"measuring the bare {reference} with TLS")
+            bare = secure.bytes_per_second(measure(reference, secure, directory, bench.timeout_seconds))
+            figures |= {f"tls_{reference}_bytes_per_second": bare, f"round_over_tls_{reference}": bare / rate}
+    for reference in REFERENCES:
+        tell(f"measuring the bare {reference}")
+        bare = clear.bytes_per_second(measure(reference, clear, directory, bench.timeout_seconds))
+        figures |= {f"{reference}_bytes_per_second": bare, f"fraction_of_{reference}": rate / bare}
+    return figures
 
 
 def _clear_text(bench: RoundBench, directory: Path, tell: Progress) -> dict[str, float]:
@@ -176,9 +187,13 @@ def wait_for_rounds(running: Controller, loads: list[Process], rounds: int, seco
 def cycles(documents: list[dict[str, Any]]) -> list[float]:
     """Seconds from the start of each round to the start of the next, so with everything between two rounds; the last
     one ends with its commit."""
+    return [(after - before).total_seconds() for before, after in itertools.pairwise(borders(documents))]
+
+
+def borders(documents: list[dict[str, Any]]) -> list[datetime]:
+    """The start of each round, and the end of the last one."""
     starts = [datetime.fromisoformat(document["startedAt"]) for document in documents]
-    starts.append(datetime.fromisoformat(documents[-1]["endedAt"]))
-    return [(after - before).total_seconds() for before, after in itertools.pairwise(starts)]
+    return [*starts, datetime.fromisoformat(documents[-1]["endedAt"])]
 
 
 def phases(documents: list[dict[str, Any]]) -> dict[str, float]:

@@ -8,6 +8,7 @@ import json
 import sys
 import time
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -15,6 +16,7 @@ import grpc.aio
 import uvloop
 
 from metisfl.host.allocator import keep_chunk_memory
+from metisfl.tls.pem import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from metisfl.wire import rpc
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_bench.references import Exchange
@@ -22,7 +24,7 @@ from metisfl_bench.references import Exchange
 _DOWN, _UP = "/bench.Stream/Down", "/bench.Stream/Up"
 
 
-async def _serve() -> None:
+async def _serve(exchange: Exchange) -> None:
     async def down(requests: AsyncIterator[bytes], context: Any) -> None:
         async for request in requests:
             for message in _messages(int(request)):
@@ -41,16 +43,18 @@ async def _serve() -> None:
         "Up": grpc.stream_stream_rpc_method_handler(up),
     }
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("bench.Stream", handlers),))
-    port = server.add_insecure_port("127.0.0.1:0")
+    if exchange.tls is None:
+        port = server.add_insecure_port("127.0.0.1:0")
+    else:
+        roots, key, chain = _files(exchange.tls["controller"])
+        port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, chain)], roots, True))
     await server.start()
     print(port, flush=True)
     await server.wait_for_termination()
 
 
 async def _drive(port: str, exchange: Exchange) -> list[float]:
-    options = [*rpc.CHANNEL_OPTIONS, ("grpc.use_local_subchannel_pool", int(not exchange.shared_connection))]
-    channels = [grpc.aio.insecure_channel(f"127.0.0.1:{port}", options=options) for _ in range(exchange.count)]
-
+    channels = [_channel(f"127.0.0.1:{port}", exchange) for _ in range(exchange.count)]
     downs = [channel.stream_stream(_DOWN)() for channel in channels]
     ups = [channel.stream_stream(_UP)() for channel in channels]
     size = str(exchange.nbytes).encode()
@@ -80,6 +84,19 @@ async def _drive(port: str, exchange: Exchange) -> list[float]:
     return seconds
 
 
+def _channel(address: str, exchange: Exchange) -> grpc.aio.Channel:
+    options = [*rpc.CHANNEL_OPTIONS, ("grpc.use_local_subchannel_pool", int(not exchange.shared_connection))]
+    if exchange.tls is None:
+        return grpc.aio.insecure_channel(address, options=options)
+    credentials = grpc.ssl_channel_credentials(*_files(exchange.tls["learners"]))
+    named = ("grpc.ssl_target_name_override", exchange.tls["server_name"])
+    return grpc.aio.secure_channel(address, credentials, options=[*options, named])
+
+
+def _files(folder: str) -> list[bytes]:
+    return [Path(folder, name).read_bytes() for name in (CA_FILE, KEY_FILE, CERTIFICATE_FILE)]
+
+
 _CHUNK = bytes(CHUNK_BYTES)
 
 
@@ -91,10 +108,11 @@ def _messages(nbytes: int) -> list[bytes]:
 
 def main() -> None:
     keep_chunk_memory(one_arena=True)
+    exchange = Exchange(**json.loads(sys.argv[2]))
     if sys.argv[1] == "serve":
-        uvloop.run(_serve())
+        uvloop.run(_serve(exchange))
     else:
-        print(json.dumps(uvloop.run(_drive(sys.argv[1], Exchange(**json.loads(sys.argv[2]))))), flush=True)
+        print(json.dumps(uvloop.run(_drive(sys.argv[1], exchange))), flush=True)
 
 
 if __name__ == "__main__":

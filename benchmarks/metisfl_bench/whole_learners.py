@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
-from pathlib import Path
 from typing import Any, TypeVar
 
 import grpc.aio
@@ -34,6 +32,7 @@ from metisfl.wire.ckks import CHECKSUM_BYTES, checksum
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
+from metisfl_bench.cpu_time import cpu_seconds
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP
 from metisfl_bench.payload import whole_model
@@ -123,12 +122,6 @@ class Figures:
         if self._begun is not None and not self.learner_cpu_seconds:
             self.learner_cpu_seconds = time.process_time() - self._aside - self._begun[0]
             self.controller_cpu_seconds = cpu_seconds(self.controller_process) - self._begun[1]
-
-
-def cpu_seconds(process: int) -> float:
-    """User and system time; proc(5) says which fields these are."""
-    fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def _for_task(update: Content, task_id: str) -> Content:

@@ -43,12 +43,15 @@ def test_a_process_and_a_connection_per_learner_with_checkpoints() -> None:
 
 
 @pytest.mark.slow
-def test_mutual_tls_is_compared_with_clear_text() -> None:
-    result = bench("round", *SMALL, "--tls", "--no-stream")
+def test_mutual_tls_is_compared_with_clear_text_and_with_bare_tls() -> None:
+    result = bench("round", *SMALL, "--tls")
 
     assert result["state"] == "Complete"
     assert result["bytes_moved"] == 2 * 3 * 40_000
     assert result["tls_ratio"] == pytest.approx(result["round_seconds_median"] / result["clear_text_seconds_median"])
+    for reference in ("sockets", "stream"):
+        bare = result[f"tls_{reference}_bytes_per_second"]
+        assert result[f"round_over_tls_{reference}"] == pytest.approx(bare / result["bytes_per_second"])
 
 
 @pytest.mark.slow

@@ -1,0 +1,54 @@
+"""The CPU time of other processes. Linux only."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+import numpy as np
+
+SAMPLE_SECONDS = 0.05
+
+
+def cpu_seconds(process: int) -> float:
+    """User and system time; proc(5) says which fields these are."""
+    fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+class CpuLog:
+    """Samples the CPU time of processes during its block, because the times of rounds are only known afterwards."""
+
+    def __init__(self, processes: Sequence[int]) -> None:
+        self._samples: dict[int, list[tuple[float, float]]] = {process: [] for process in processes}
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._run)
+
+    def __enter__(self) -> Self:
+        self._sample()
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._ended.set()
+        self._thread.join()
+        self._sample()
+
+    def between(self, processes: Sequence[int], start: float, end: float) -> float:
+        """The CPU seconds of these processes together between two values of `time.time`."""
+        clocks = (np.interp((start, end), *np.transpose(self._samples[process])) for process in processes)
+        return float(sum(after - before for before, after in clocks))
+
+    def _run(self) -> None:
+        while not self._ended.wait(SAMPLE_SECONDS):
+            self._sample()
+
+    def _sample(self) -> None:
+        for process, samples in self._samples.items():
+            with suppress(FileNotFoundError, ProcessLookupError):  # It has ended.
+                samples.append((time.time(), cpu_seconds(process)))
