@@ -49,6 +49,7 @@ ROUNDS = (
     Setup("metisfl", "clear text, nothing stored"),
     Setup("metisfl", "the same, a process per learner", options=("--process-per-learner",), most_learners=50),
     Setup("sockets", "models out and updates back, nothing else"),
+    Setup("sockets", "the same with mutual TLS", options=("--tls",)),
     *OTHERS_ROUNDS,
 )
 

@@ -186,7 +186,8 @@ def _bare(bench: FanInBench, directory: Path, tell: Progress) -> list[float]:
 def _load(
     bench: FanInBench, address: str, directory: Path, first: int, count: int, last_round: int | None = None
 ) -> contextlib.AbstractContextManager[Process]:
-    load = Load(address, first, count, bench.layout, bench.parameters, shared_connection=False, last_round=last_round)
+    # The first round is the only one that asks for metrics. Without them, all rounds do the same work.
+    load = Load(address, first, count, bench.layout, bench.parameters, False, last_round, evaluates=False)
     return process(["-m", "metisfl_bench.load", load.to_json()], directory)
 
 

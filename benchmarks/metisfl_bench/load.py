@@ -53,6 +53,8 @@ class Load:
     last_round: int | None = None
     tls_dir: str | None = None
     """What to enrol with; each learner has a certificate, and so a connection, of its own."""
+    evaluates: bool = True
+    """Whether training tasks that ask for metrics get them."""
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -68,6 +70,7 @@ class LoadLearner:
         layout: Layout,
         payloads: Payloads,
         last_round: int | None = None,
+        evaluates: bool = True,
     ) -> None:
         self._join = rpc.JOIN.stub(channel)
         self._tasks = rpc.TASKS.stub(channel)
@@ -79,6 +82,7 @@ class LoadLearner:
         self._layout = layout
         self._payloads = payloads
         self._last_round = last_round
+        self._evaluates = evaluates
         self._lease = ""
         self._held: bytes | None = None
 
@@ -113,7 +117,7 @@ class LoadLearner:
                 await self._deliver(task, self._payloads.whole, pb.TrainingReport())
             elif task.kind == pb.TASK_KIND_TRAIN:
                 await self._fetch(task)
-                if task.evaluate:
+                if task.evaluate and self._evaluates:
                     await tasks.write(self._evaluation(task))
                 report = pb.TrainingReport(examples=100 + self._ordinal, batches=1, epochs=1, seconds=0.001)
                 await self._deliver(task, self._payloads.trained, report)
@@ -220,11 +224,13 @@ async def run(load: Load) -> None:
     joining = asyncio.Semaphore(JOINING)
     gc.collect()
     gc.freeze()
+    # Real learners do not share a heap, whose collections would take longer with every learner in it.
+    gc.set_threshold(50_000, 20, 50)
 
     async def live(ordinal: int) -> None:
         async with joining:
             channel = await _channel(load, ordinal)
-            learner = LoadLearner(channel, ordinal, layout, payloads, load.last_round)
+            learner = LoadLearner(channel, ordinal, layout, payloads, load.last_round, load.evaluates)
             await learner.join()
         async with channel:
             await learner.work()

@@ -67,7 +67,7 @@ def own_rounds(rounds: Comparison) -> str:
     """The times of this project's set-ups and of bare sockets."""
     rows = [
         [
-            setup.words if setup.system == OWN else plan.SYSTEMS[setup.system],
+            setup.words if setup.system == OWN or setup.options else plan.SYSTEMS[setup.system],
             *(words.optional_seconds(rounds.seconds(**of(setup), **size)) for size in SIZES.values()),
         ]
         for setup in plan.ROUNDS
