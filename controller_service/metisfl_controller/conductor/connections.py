@@ -110,6 +110,8 @@ class Connections:
     declared: tuple[Layout, UnsentTensors] | None = None
     """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
     _streams: dict[str, TaskStream] = field(default_factory=dict)
+    _evaluators: set[str] = field(default_factory=set)
+    """Those with a stream."""
     _is_layout_offered: bool = False
     _is_model_chosen: bool = False
     """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
@@ -185,6 +187,8 @@ class Connections:
         learner.message, learner.unresponsive = "", False
         self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
         stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
+        if learner.evaluator:
+            self._evaluators.add(learner.id)
         self.log.info(
             "ready",
             extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},
@@ -250,7 +254,7 @@ class Connections:
 
     def connected(self, *, evaluators: bool) -> int:
         """Number of evaluators, or of learners that train, that have a stream."""
-        return sum(stream.learner.evaluator == evaluators for stream in self._streams.values())
+        return len(self._evaluators) if evaluators else len(self._streams) - len(self._evaluators)
 
     def is_connected(self, learner: Learner) -> bool:
         return learner.id in self._streams
@@ -274,7 +278,7 @@ class Connections:
     def close_stream(self, stream: TaskStream) -> None:
         """The connection was lost. The learner can return until its lease ends."""
         if self._streams.get(stream.learner.id) is stream:
-            del self._streams[stream.learner.id]
+            self._remove_stream(stream.learner)
             self.log.info("connection closed", extra={"learner": stream.learner.id})
 
     def leave(self, learner: Learner, error: str, reason: int = pb.LEAVE_REASON_UNSPECIFIED) -> None:
@@ -417,9 +421,12 @@ class Connections:
         self.handle(_is_lost(learner))
 
     def _end_stream(self, learner: Learner, why: Exception) -> None:
-        stream = self._streams.pop(learner.id, None)
-        if stream is not None:
+        if (stream := self._remove_stream(learner)) is not None:
             stream.outbox.put_nowait(why)
+
+    def _remove_stream(self, learner: Learner) -> TaskStream | None:
+        self._evaluators.discard(learner.id)
+        return self._streams.pop(learner.id, None)
 
 
 def _only_flags_differ(one: Layout, other: Layout) -> bool:

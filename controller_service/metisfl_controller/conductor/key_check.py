@@ -19,7 +19,7 @@ def key_refusal(request: pb.JoinRequest, committed: CommittedState, registry: Re
         return None
     offered, needed = request.key_fingerprint[:64], committed.key_fingerprint
     name = f"{request.group}-{request.ordinal}"
-    if committed.layout is None and all(learner.id == name for learner in registry.present()):
+    if committed.layout is None and not registry.has_others_than(name):
         needed = ""
     if not offered:
         key = f"the model key {needed}" if needed else "its model key"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections import Counter
 from collections.abc import Mapping, Set
@@ -128,6 +129,10 @@ class Registry:
     learners: dict[str, Learner] = field(default_factory=dict)
     refusals: dict[str, str] = field(default_factory=dict)
     _by_lease: dict[str, Learner] = field(default_factory=dict)
+    _present: Counter[str] = field(default_factory=Counter)
+    """Number of leases in each group."""
+    _all_seen_since: float = -math.inf
+    """No learner with a lease has an earlier `last_seen`."""
 
     @classmethod
     def of(cls, spec: FederationSpec, plan: PartitionPlan, lease_seconds: float) -> Registry:
@@ -152,6 +157,10 @@ class Registry:
     def present(self) -> list[Learner]:
         """Learners with a lease."""
         return list(self._by_lease.values())
+
+    def has_others_than(self, name: str) -> bool:
+        """Whether another learner has a lease."""
+        return any(learner.id != name for learner in self._by_lease.values())
 
     def absent_from(self, contributors: Set[str]) -> set[str]:
         """The ids of the other learners that have joined, were refused or are awaited, without evaluators."""
@@ -196,9 +205,8 @@ class Registry:
         return self._desired(evaluators=True)
 
     def _desired(self, evaluators: bool) -> int:
-        there = Counter(learner.group for learner in self._by_lease.values())
         awaited = {group: count for group, count in self.awaited.items() if (group in self.evaluators) == evaluators}
-        return sum(max(count, there[group]) for group, count in awaited.items())
+        return sum(max(count, self._present[group]) for group, count in awaited.items())
 
     @property
     def heartbeat_seconds(self) -> int:
@@ -221,14 +229,19 @@ class Registry:
         learner.partition, learner.partitions, learner.evaluator = index, count, evaluator
         learner.parameters = self.parameters[group]
         self.refusals.pop(learner_id, None)
-        self._by_lease.pop(learner.lease, None)
+        self._remove_lease(learner)
         learner.lease = secrets.token_urlsafe(24)
         learner.last_seen, learner.framework = now, framework
         learner.ready, learner.activity, learner.progress = False, "Idle", 0.0
         learner.unresponsive, learner.downloaded_at = False, None
         learner.input_names, learner.departure = NO_NAMES, ""
         self._by_lease[learner.lease] = learner
+        self._present[group] += 1
         return learner
+
+    def _remove_lease(self, learner: Learner) -> None:
+        if self._by_lease.pop(learner.lease, None) is not None:
+            self._present[learner.group] -= 1
 
     def refuse(self, group: str, ordinal: int, why: str) -> NoReturn:
         """Raise JoinRefusedError. If the learner belongs to the federation, the reason is also kept for display."""
@@ -259,7 +272,7 @@ class Registry:
 
     def end(self, learner: Learner, message: str = "", activity: str = "Lost") -> None:
         """End the learner's lease. `activity`: Lost or Left. `message`: the reason, if it is worth showing."""
-        self._by_lease.pop(learner.lease, None)
+        self._remove_lease(learner)
         learner.lease, learner.ready, learner.has_been_ready = "", False, False
         learner.activity, learner.progress = activity, 0.0
         if message:
@@ -278,7 +291,11 @@ class Registry:
         return "; ".join(shortened((f"{listed(names, 1)}: {why}" for why, names in found.items()), MAX_CAUSES))
 
     def expired(self, now: float) -> list[Learner]:
-        """Learners whose lease has ended without a message."""
+        """Learners whose lease has ended without a message. It is called at every tick, and only looks at thousands
+        of learners if one of them can have been silent for that long."""
+        if now - self._all_seen_since <= self.lease_seconds:
+            return []
+        self._all_seen_since = min((learner.last_seen for learner in self._by_lease.values()), default=now)
         return [learner for learner in self._by_lease.values() if now - learner.last_seen > self.patience(learner)]
 
     def patience(self, learner: Learner) -> float:

@@ -132,6 +132,16 @@ def test_leases_expire_by_silence(registry: Registry) -> None:
     assert registry.expired(30.5) == [b]
 
 
+def test_a_lease_expires_on_time_while_others_are_extended(registry: Registry) -> None:
+    a, b = registry.join("a", 0, "", now=0.0), registry.join("a", 1, "", now=0.0)
+    a.has_been_ready = b.has_been_ready = True
+    for now in range(100):
+        registry.holder(a.lease, now)
+        if now <= 50:
+            registry.holder(b.lease, now)
+        assert registry.expired(now) == ([b] if now > 70 else [])
+
+
 def test_a_learner_that_loads_its_data_may_be_silent_for_longer(registry: Registry) -> None:
     learner = registry.join("a", 0, "", now=0.0)
     assert registry.expired(SETUP_SECONDS) == []
