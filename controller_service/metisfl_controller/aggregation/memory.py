@@ -36,6 +36,10 @@ would wait for each other's round trips."""
 
 MAX_SLOTS = 4096
 
+TINY_BYTES = 256 << 10
+"""Up to this size, messages cost more time than bytes. A task without a grant takes three times the messages, so such
+uploads get grants from half of the free budget, however few slots there are."""
+
 STREAM_BYTES = 3 * CHUNK_BYTES
 """What gRPC holds of a transfer: twice its size, and at most this. It is counted for spare slots and for grants in
 advance, because there can be thousands of them."""
@@ -95,6 +99,8 @@ class MemoryPlan:
         rest -= slots * upload_bytes
         stream = min(2 * max(1, upload_bytes, layout.nbytes), STREAM_BYTES)
         grants = min(slots, rest // stream)
+        if max(upload_bytes, layout.nbytes) <= TINY_BYTES and max_slots == MAX_SLOTS:
+            grants = max(grants, rest // 2 // stream)
         spare = min(max_slots - slots, (rest - grants * stream) // (upload_bytes + stream))
         return cls(upload_bytes, slots, False, spare, commit_bytes, grants)
 

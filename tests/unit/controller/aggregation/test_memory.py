@@ -81,6 +81,12 @@ def test_what_lies_in_memory_fits_the_budget(parameters: int, budget: int, share
         assert beside_slots + (found.slots + found.spare_slots) * upload + in_streams <= budget
 
 
+def test_every_task_of_a_tiny_model_gets_a_grant_if_the_budget_has_room() -> None:
+    tiny, small = plan(4 * GIB, floats(10_000)), plan(4 * GIB, floats(100_000))
+    assert tiny.slots < 10_000 < tiny.advance_grants
+    assert small.advance_grants == small.slots
+
+
 def test_versions_that_are_kept_for_tasks_under_way_take_slots(tmp_path: Path) -> None:
     layout = floats(100_000_000)
     one, two = (ModelMemory(3 * GIB, tmp_path, travelling=travelling).plan(layout) for travelling in (1, 2))
