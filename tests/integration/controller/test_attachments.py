@@ -222,6 +222,22 @@ async def test_learners_with_and_without_the_capability_train_together(
     assert calls == {"attached": 3, "downloaded": 8 if damaged else 5, "granted": 3}
 
 
+async def test_a_held_model_can_begin_with_an_attachment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    downloaded, receive = [], transfers.receive
+
+    def downloading(call: Any, lease: str, into: Any) -> Any:
+        downloaded.append(into.what)
+        return receive(call, lease, into)
+
+    monkeypatch.setattr(transfers, "receive", downloading)
+    async with in_process.controller(tmp_path, in_process.federation(1, 3, transport={"codec": "Int4"})) as endpoints:
+        await in_process.learn(endpoints["grpc"], 0, Adding, tmp_path)
+        async with httpx.AsyncClient() as client:
+            model = load((await client.get(f"http://{endpoints['http']}/v1/models/latest")).content)
+    np.testing.assert_allclose(model["w"], SMALL["w"] + 3, atol=0.1)
+    assert downloaded == ["version 3"]  # for the last evaluation
+
+
 async def test_fetching_frozen_tensors_once_does_not_shorten_later_deadlines(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
