@@ -4,23 +4,26 @@ from functools import cache
 
 import numpy as np
 
+from metisfl_learner import Reusable
 from metisfl_learner.adapters.numpy import NumpyLearner
 
 FEATURES, CLASSES = 20, 10
 
 
-@cache  # a simulation creates a learner for each task, so whatever all clients share is made or loaded only once
+@cache  # load_client() runs for each task, so the data that all clients share is made or loaded only once
 def centres():
     return 0.6 * np.random.default_rng(0).normal(size=(CLASSES, FEATURES))
 
 
-class Phone(NumpyLearner):
+class Phone(NumpyLearner, Reusable):
     def __init__(self, context):
-        rng = np.random.default_rng([1, context.partition.index])
+        super().__init__(context, {"w": np.zeros((FEATURES, CLASSES), np.float32)})
+
+    def load_client(self):
+        rng = np.random.default_rng([1, self.context.partition.index])
         y = rng.choice(rng.choice(CLASSES, 3), 20 + int(rng.lognormal(3, 0.7)))
         x = (centres()[y] + rng.normal(size=(len(y), FEATURES))).astype(np.float32)
-        weights = {"w": np.zeros((FEATURES, CLASSES), np.float32)}
-        super().__init__(context, weights, train=(x[10:], y[10:]), test=(x[:10], y[:10]))
+        self.set_examples(train=(x[10:], y[10:]), test=(x[:10], y[:10]))
 
     def gradient(self, weights, inputs, targets):
         scores = inputs @ weights["w"]

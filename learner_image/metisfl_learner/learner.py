@@ -521,3 +521,37 @@ class Learner(ABC):
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
         """Called once the federation has ended, before the process ends. `reason` begins with Complete or Failed."""
+
+
+class Reusable(ABC):
+    """A second base class for a learner that a simulation may keep across clients, instead of creating one for each
+    task. The constructor makes what all clients have in common, and `load_client` the rest:
+
+        class Client(TorchLearner, Reusable):
+            def __init__(self, context):
+                super().__init__(context, make_model())
+
+            def load_client(self):
+                self.set_examples(*examples_of(self.context.partition.index))
+
+    The class also works in runs, where `load_client` is called once, after the constructor.
+
+    A worker keeps one instance for each group. Before each task, it returns the instance and all that it refers to
+    (attributes, parameters, buffers, gradients, hooks, generators) to the state after the constructor, and calls
+    `load_client`. So the results are those of new instances. Global variables and attributes of classes are not reset.
+    The global generators of Python, NumPy and PyTorch's CPU continue from the constructor if it seeds them, and are
+    otherwise seeded with the partition. The worker has a copy of all tensors and writable arrays of the instance, and
+    restores them for each task, so do not keep a large data set in an attribute that the constructor sets.
+
+    In these cases, the simulation creates an instance for each task, and warns with `LearnerNotKept`:
+
+    - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
+    - Two new instances differ in more than the weights that the federation replaces, as with an unseeded generator.
+    - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
+      one of another framework than NumPy and PyTorch.
+    """
+
+    @abstractmethod
+    def load_client(self) -> None:
+        """Do all that depends on the client in `self.context`. With TorchLearner and NumpyLearner, call `set_examples`.
+        Other learners set `train_examples` and `test_examples`."""

@@ -1,4 +1,4 @@
-"""`metisfl.simulate` with a TorchLearner."""
+"""`metisfl.simulate` with a TorchLearner that is kept across clients."""
 
 import sqlite3
 from contextlib import closing
@@ -9,13 +9,16 @@ import metisfl
 from benchmarks.experiments.simulators import work
 from benchmarks.experiments.simulators.sizes import report
 from benchmarks.experiments.simulators.work import SIZES
-from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner import Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner
 
 
-class Client(TorchLearner):
+class Client(TorchLearner, Reusable):
     def __init__(self, context):
-        super().__init__(context, work.model(), work.examples_of(context.partition.index), None)
+        super().__init__(context, work.model())
+
+    def load_client(self):
+        self.set_examples(work.examples_of(self.context.partition.index), None)
 
 
 class LargeClient(Learner):
@@ -49,5 +52,6 @@ if __name__ == "__main__":
     with TemporaryDirectory() as folder:
         result = metisfl.simulate(federation, workers=SIZES.workers, output=Path(folder, "out"), progress=False)
         assert result.simulation.used_tasks == SIZES.rounds * SIZES.per_round
+        assert "LearnerNotKept" not in {warning.reason for warning in result.warnings}
         with closing(sqlite3.connect(result.folder / "history.sqlite")) as history:
             report([at for (at,) in history.execute("SELECT created_at FROM versions WHERE version ORDER BY 1")])

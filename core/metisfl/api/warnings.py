@@ -269,5 +269,7 @@ class WarningReason(StrEnum):
 
     LEARNER_NOT_REPEATABLE = "LearnerNotRepeatable"
     """Simulation: a new instance of the learner trains differently from one that has trained before."""
+    LEARNER_NOT_KEPT = "LearnerNotKept"
+    """Simulation: a Reusable learner cannot be kept across clients, and is created for each task, which is slower."""
     BATCHES_DIFFER = "BatchesDiffer"
     """Simulation: train() reports another number of batches than its simulated time is based on."""

@@ -18,6 +18,7 @@ from metisfl_learner.learner import (
     Evaluation,
     Learner,
     LearnerContext,
+    Reusable,
     TrainingResult,
     TrainingTask,
     Weights,
@@ -52,8 +53,8 @@ class NumpyLearner(Learner):
         self,
         context: LearnerContext,
         weights: Weights,
-        train: Examples,
-        test: Examples,
+        train: Examples | None = None,
+        test: Examples | None = None,
         *,
         pooled_metrics: Iterable[str] = (),
         predict: Callable[[Weights, Array], Array] | None = None,
@@ -67,12 +68,19 @@ class NumpyLearner(Learner):
                 "differentialPrivacy.metrics Private"
             )
         self._weights = weights
+        if train is not None and test is not None:
+            NumpyLearner.set_examples(self, train, test)  # A subclass may use this name for another purpose.
+        elif not (isinstance(self, Reusable) and train is None and test is None):
+            raise TypeError("train and test must both be (inputs, targets), unless a Reusable learner gives neither")
+
+    def set_examples(self, train: Examples, test: Examples) -> None:
+        """For `Reusable.load_client`: the client's data, which the constructor then does not get."""
         self._train = train
         self._test = test
         self.train_examples = _length("train", train)
         self.test_examples = _length("test", test)
-        context.person_ids.note_inputs(train[0], test[0])
-        if self.train_examples == 0 and not context.evaluator:
+        self.context.person_ids.note_inputs(train[0], test[0])
+        if self.train_examples == 0 and not self.context.evaluator:
             raise ValueError("there are no training examples")
 
     @abstractmethod

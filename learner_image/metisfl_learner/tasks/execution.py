@@ -177,13 +177,15 @@ def prepare(
     transport: Transport = LOSSLESS,
     *,
     first: bool = True,
+    kept: Learner | None = None,
 ) -> PreparedLearner:
     """Create a learner and its description. Raises EntrypointError.
 
     `first`: False if this thread has already prepared a learner with the same parameters, as in a simulation. Limiting
     threads and trying a batch then are not repeated, because they can take longer than a task.
+    `kept`: an instance as its constructor has left it with this context, to be used instead of a new one.
     """
-    learner = construct(entrypoint, learner_class, context)
+    learner = construct(entrypoint, learner_class if kept is None else lambda _: kept, context)
     try:
         # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
         # in the learner's thread.

@@ -19,7 +19,7 @@ from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
 from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_learner.exits import ReportedError
-from metisfl_learner.learner import Evaluation, Learner, TrainingResult, TrainingTask, Weights
+from metisfl_learner.learner import Evaluation, Learner, Reusable, TrainingResult, TrainingTask, Weights
 from metisfl_learner.members import documented
 from metisfl_learner.persons import PersonIds, SitePersons
 from metisfl_learner.tables.access import TableAccess
@@ -262,7 +262,12 @@ def _array(source: str, name: str, value: Any) -> np.ndarray[Any, Any]:
 def _size(learner: Learner, name: str, minimum: int) -> int:
     value = getattr(learner, name, None)
     if value is None:
-        raise LearnerError(f"{type(learner).__name__} does not set {name}; its constructor must")
+        where = (
+            "load_client() must, with an adapter by set_examples()"
+            if isinstance(learner, Reusable)
+            else "its constructor must"
+        )
+        raise LearnerError(f"{type(learner).__name__} does not set {name}; {where}")
     return _count(type(learner).__name__, name, value, minimum)
 
 

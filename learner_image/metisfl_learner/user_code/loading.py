@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from metisfl.entrypoints import INTERMEDIARIES as INTERMEDIARIES
 from metisfl.entrypoints import ClassKind, CodeError
 from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.learner import Learner, LearnerContext
+from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.errors import TableError
 
@@ -29,10 +31,15 @@ def load_class(entrypoint: str, where: str = "") -> type[Learner]:
         raise EntrypointError(str(error)) from error.__cause__
 
 
-def construct(entrypoint: str, learner_class: type[Learner], context: LearnerContext) -> Learner:
-    """Create an instance. Raises EntrypointError if the constructor raises an exception, and StatisticsNeeded."""
+def construct(entrypoint: str, learner_class: Callable[[LearnerContext], Learner], context: LearnerContext) -> Learner:
+    """Create an instance with its data. Raises EntrypointError if its code raises, and StatisticsNeeded."""
+    source = "the constructor"
     try:
-        return learner_class(context)
+        learner = learner_class(context)
+        if isinstance(learner, Reusable):
+            source = "load_client()"
+            learner.load_client()
+        return learner
     except StatisticsNeeded as needed:
         needed.warnings = context.warnings
         raise
@@ -40,4 +47,4 @@ def construct(entrypoint: str, learner_class: type[Learner], context: LearnerCon
         # The message names the file. The class is not at fault, and with analyses it is not even the user's.
         raise EntrypointError(str(error)) from error
     except BaseException as error:
-        raise EntrypointError(f"entrypoint {entrypoint}: the constructor raised {explain(error)}") from error
+        raise EntrypointError(f"entrypoint {entrypoint}: {source} raised {explain(error)}") from error

@@ -1,4 +1,4 @@
-"""Does the jobs of one worker, with a new instance of the user's learner class for each."""
+"""Does the jobs of one worker, with a new instance of the user's learner class for each, unless it is `Reusable`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.limits import ALIGNMENT
 from metisfl_learner.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
-from metisfl_learner.learner import TaskCancelled
+from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.failures import failure_of
@@ -32,6 +32,7 @@ from metisfl_learner.user_code.checks import Description, LearnerError
 from metisfl_learner.user_code.loading import load_class
 from metisfl_simulation.states import StateDirectories, read_state
 from metisfl_simulation.workers import jobs
+from metisfl_simulation.workers.kept import KeptLearner, NotKeptError
 
 _GPU_ROUNDING = 0.01
 """Kernels of GPUs add in a varying order, so two equal trainings may differ by this fraction of their step."""
@@ -48,6 +49,8 @@ class Runner:
         self._threads: str | None = None
         self._tried: set[tuple[str, bool]] = set()
         """Groups of which a learner has passed its first try with a few examples, and whether it trained privately."""
+        self._kept: dict[str, KeptLearner | str] = {}
+        """By group: the instance, or why there is none."""
         self._model: ReceivedModel | None = None
         self._learner = ""
 
@@ -110,14 +113,14 @@ class Runner:
     def _measure(self, job: jobs.Measure) -> jobs.Measurements:
         began, sizes = time.perf_counter(), []
         for learner in job.learners:
-            with self._created(learner, {}) as prepared:
+            with self._created(learner, {}, reuses=True) as prepared:
                 _require_same_model(job.expected, prepared.description)
                 sizes.append((prepared.description.train_examples, prepared.description.test_examples))
         return jobs.Measurements(sizes, time.perf_counter() - began)
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
         began, done, task = time.perf_counter(), jobs.Executed(failures=job.failures), job.task
-        with self._created(job.learner, job.state) as prepared:
+        with self._created(job.learner, job.state, reuses=True) as prepared:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
@@ -168,19 +171,39 @@ class Runner:
             execution.load_frozen(prepared, file)
 
     @contextmanager
-    def _created(self, learner: str, state: jobs.State, *, noise: bool = True) -> Iterator[PreparedLearner]:
+    def _created(
+        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False
+    ) -> Iterator[PreparedLearner]:
         """A learner with these files in its state directory. Without `noise`, it trains without differential privacy,
-        and its results must not leave the worker. Raises FatalError."""
+        and its results must not leave the worker. `reuses`: it may be the group's kept instance. Raises FatalError."""
         self._learner, entrypoint = learner, self._spec.learner.entrypoint
         terms = self._terms_of(learner) if noise else replace(self._terms_of(learner), differential_privacy=None)
         with self._directories.containing(state) as folder:
-            context = local_context(terms, {}, folder)
+            learner_class, context, kept = load_class(entrypoint), local_context(terms, {}, folder), None
+            if reuses and issubclass(learner_class, Reusable):
+                kept, context = self._reused(learner_class, terms, context)
             tried = (learner.rpartition("-")[0], context.private_training)
             first = tried not in self._tried or context.parameters.get("threads") != self._threads
-            prepared = execution.prepare(entrypoint, load_class(entrypoint), context, terms.transport, first=first)
+            prepared = execution.prepare(entrypoint, learner_class, context, terms.transport, first=first, kept=kept)
             self._tried.add(tried)
             self._threads = context.parameters.get("threads")
             yield prepared
+
+    def _reused(
+        self, learner_class: type[Learner], terms: Terms, client: LearnerContext
+    ) -> tuple[Learner | None, LearnerContext]:
+        """The group's instance with its context, or else None and the client's context."""
+        group = client.learner_id.rpartition("-")[0]
+        if group not in self._kept:
+            try:
+                self._kept[group] = KeptLearner(learner_class, lambda: local_context(terms, {}))
+            except NotKeptError as error:
+                self._kept[group] = str(error)
+        if isinstance(kept := self._kept[group], KeptLearner):
+            return kept.for_client(client)
+        problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"
+        client.warn("LearnerNotKept", problem, harmless=True)
+        return None, client
 
     def _terms_of(self, learner: str) -> Terms:
         group, _, ordinal = learner.rpartition("-")

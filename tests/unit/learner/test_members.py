@@ -33,7 +33,8 @@ FIRST = {
 LATER = {
     "Learner": "check_one_batch evaluate_before_training evaluate_without_training export_model federation_ended "
     "frozen_weights has_untrained_weights input_names load_frozen_weights ties train_labels train_without_copy",
-    "TorchLearner": "loss_terms outputs_and_targets",
+    "TorchLearner": "loss_terms outputs_and_targets set_examples",
+    "NumpyLearner": "set_examples",
 }
 """Members that were added afterwards. The product must read them through `metisfl_learner.members`."""
 

@@ -94,7 +94,8 @@ class LightningLearner(ModuleLearner):
             test = examples_of(test, sources[0], "val_dataloader")
         elif test is not None:
             raise TypeError(f"{type(model).__name__} has no validation_step() for the held-out examples: define it")
-        super().__init__(context, model, train, test, collate, send)
+        super().__init__(context, model, send)
+        self._begin_with(train, test, collate)
         self._progress = KeptProgress(context, keep_optimizer)
         context.logger.info("learning rates come from configure_optimizers(), not from training.learningRate")
 

@@ -12,7 +12,7 @@ import torch
 from torch import nn
 
 from metisfl_learner.adapters.evaluation_size import evaluation_size
-from metisfl_learner.adapters.torch import pooling
+from metisfl_learner.adapters.torch import pooling, snapshots  # noqa: F401 - the import registers the types
 from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
 from metisfl_learner.adapters.torch.batches import (
     Collate,
@@ -48,7 +48,15 @@ from metisfl_learner.adapters.torch.schedules import Interval, Schedule, Schedul
 from metisfl_learner.adapters.torch.sending import Send
 from metisfl_learner.adapters.torch.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.steps import Steps
-from metisfl_learner.learner import Capability, Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
+from metisfl_learner.learner import (
+    Capability,
+    Evaluation,
+    LearnerContext,
+    Reusable,
+    TrainingResult,
+    TrainingTask,
+    Weights,
+)
 from metisfl_learner.members import documented
 from metisfl_learner.pooling import PooledMetrics, pooled_names
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
@@ -64,7 +72,7 @@ _TRIED_EXAMPLES = 256
 class TorchLearner(ModuleLearner):
     """A learner around a torch module, which is moved to `context.device`.
 
-    - `train`, `test`: as in `Examples`; `test` may be empty or None.
+    - `train`, `test`: as in `Examples`; `test` may be empty or None. A `Reusable` learner leaves both out.
     - `loss`: maps the model's outputs and the targets to the mean loss of a batch. Without it, the loss that the model
       returns counts, and otherwise cross-entropy, which refuses targets that are not classes.
     - `optimizer`: makes an optimiser from parameters and a learning rate. Each task has a new one.
@@ -113,8 +121,8 @@ class TorchLearner(ModuleLearner):
         self,
         context: LearnerContext,
         model: nn.Module,
-        train: Examples | None,
-        test: Examples | None,
+        train: Examples | None = None,
+        test: Examples | None = None,
         loss: LossFunction | None = None,
         optimizer: OptimizerFactory = GradientDescent,
         *,
@@ -139,13 +147,13 @@ class TorchLearner(ModuleLearner):
             context.logger.info("the model's float16 parameters are trained and published as float32")
             required = convert_to_float32(model)
             mixed_precision = mixed_precision or required
-        super().__init__(context, model, train, test, collate, send)
+        super().__init__(context, model, send)
         self._loss = BatchLoss(loss, context.warn)
         self._lr_schedule = None if scheduler is None else Schedule(scheduler, scheduler_interval)
         self._max_grad_norm = max_grad_norm
         self._metrics = metrics or {}
         self._pooled_metrics = pooled_names(pooled_metrics, private=context.private_metrics)
-        self._kept = KeptState(context) if keep_optimizer else None
+        self.__keep_optimizer, self.__collate = keep_optimizer, collate
         self._precision = mixed_precision
         context.placement.mixed_precision = str(mixed_precision or "").removeprefix("torch.")
         self._loss_scale = KeptScale(context) if mixed_precision == torch.float16 else None
@@ -154,11 +162,8 @@ class TorchLearner(ModuleLearner):
         self._optimizer = optimizer
         self._micro_batch_size = micro_batch_size
         self._coupling: Coupling | None = None
-        context.person_ids.note_inputs(first_column(self._train.dataset), first_column(self._test.dataset))
-        if context.private_metrics and context.person_ids.required and not keeps_order(test):
-            # Each prediction is weighted by its person, who is known by the position.
-            raise ValueError("with unit Person and private metrics, the test DataLoader must not shuffle or sample")
-        self._single_examples = partial(SingleExamples, train, self._train.dataset, collate)
+        if not (isinstance(self, Reusable) and train is None and test is None):
+            TorchLearner.set_examples(self, train, test)  # A subclass may use this name for another purpose.
         if hasattr(model, "training_step") and hasattr(model, "configure_optimizers"):
             context.warn(
                 "LightningHooksIgnored",
@@ -166,6 +171,17 @@ class TorchLearner(ModuleLearner):
                 "validation_step() and configure_optimizers(). metisfl_learner.adapters.lightning.LightningLearner "
                 "runs them",
             )
+
+    def set_examples(self, train: Examples | None, test: Examples | None) -> None:
+        """For `Reusable.load_client`: the client's data, which the constructor then does not get."""
+        context = self.context
+        self._begin_with(train, test, self.__collate)
+        self._kept = KeptState(context) if self.__keep_optimizer else None
+        context.person_ids.note_inputs(first_column(self._train.dataset), first_column(self._test.dataset))
+        if context.private_metrics and context.person_ids.required and not keeps_order(test):
+            # Each prediction is weighted by its person, who is known by the position.
+            raise ValueError("with unit Person and private metrics, the test DataLoader must not shuffle or sample")
+        self._single_examples = partial(SingleExamples, train, self._train.dataset, self.__collate)
 
     def check_one_batch(self) -> None:
         with _unchanged(self.model):

@@ -39,7 +39,8 @@ _WITH_WEIGHTS = ("initial_weights", "train", "evaluate", "frozen_weights", "load
 
 
 class ModuleLearner(Learner):
-    """A learner around a torch module, without loops for training and evaluation. See TorchLearner for arguments."""
+    """A learner around a torch module, without loops for training and evaluation. See TorchLearner for arguments.
+    Subclasses call `_begin_with` after the constructor."""
 
     supports: ClassVar[Collection[Capability]] = (Capability.PROXIMAL_TERM, Capability.CONTROL_VARIATES)
 
@@ -47,21 +48,12 @@ class ModuleLearner(Learner):
         self,
         context: LearnerContext,
         model: nn.Module,
-        train: Examples | None,
-        test: Examples | None,
-        collate: Collate | None,
         send: Send,
     ) -> None:
         super().__init__(context)
         torch.set_num_threads(context.threads)
         self.model = model
-        self._train = batches_of("train", train, collate)
-        self._test = batches_of("test", test, collate)
         self._training_batch_size: int | None = None
-        self.train_examples = self._train.examples
-        self.test_examples = self._test.examples
-        if self.train_examples == 0 and not context.evaluator:
-            raise ValueError("there are no training examples")
         quantized.keep_format(model)
         send = send if isinstance(send, str) else own_patterns(send, model)
         current, earlier = (
@@ -78,8 +70,18 @@ class ModuleLearner(Learner):
         self._tensor_names = names = self._sent_names()
         declare(self, "ties", {names.of(name): names.of(first) for name, first in self._roles.ties.items()})
         self.not_trainable = [names.of(name) for name in self._roles.not_trainable]
-        self._personal = self._personal_tensors()
         self._loader_position = KeptArrays(context, "loader-position")
+
+    def _begin_with(self, train: Examples | None, test: Examples | None, collate: Collate | None) -> None:
+        """The part of the construction that differs between the learners of a group."""
+        torch.set_num_threads(self.context.threads)
+        self._train = batches_of("train", train, collate)
+        self._test = batches_of("test", test, collate)
+        self.train_examples = self._train.examples
+        self.test_examples = self._test.examples
+        if self.train_examples == 0 and not self.context.evaluator:
+            raise ValueError("there are no training examples")
+        self._personal = self._personal_tensors()
         self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
 
     def initial_weights(self) -> Weights:
@@ -151,7 +153,7 @@ class ModuleLearner(Learner):
 
     def _declare_names(self, kind: str, names: list[str]) -> None:
         """Add to `input_names`, unless they have this kind. Sites with personal layers may differ on purpose."""
-        if names and self._personal is None:
+        if names and not self._roles.personal:
             declare(self, "input_names", {kind: names})
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> Iterator[GradientTerm]:

@@ -1,0 +1,68 @@
+"""Adds PyTorch's types to `metisfl_learner.snapshots`."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import torch
+from torch import Tensor, nn
+
+from metisfl_learner.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGenerator, Saved, digest
+
+_HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
+
+
+def _tensor(tensor: Tensor) -> Saved | None:
+    """Subclasses, such as quantised weights, and results of computations have more state than their values."""
+    if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_leaf or tensor.grad is not None:
+        return None
+    if tensor.layout is not torch.strided or tensor.is_quantized or tensor.is_meta or tensor.is_inference():
+        return None
+    # An expanded tensor cannot be written, but its first element along each such axis can.
+    memory, requires_grad = tensor.data, tensor.requires_grad
+    values = memory.as_strided(
+        [size if step else min(size, 1) for size, step in zip(memory.shape, memory.stride(), strict=True)],
+        memory.stride(),
+    )
+    before = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
+    hooks = {name: getattr(tensor, name) for name in _HOOKS}
+
+    def restore() -> None:
+        if not tensor.is_leaf:  # as after `buffer += output`
+            tensor.detach_()
+        tensor.grad = None
+        tensor.requires_grad = False
+        tensor.data = memory
+        tensor.requires_grad = requires_grad
+        values.copy_(before)
+        for name, own in hooks.items():
+            if own is None and (added := getattr(tensor, name)):
+                added.clear()
+
+    content = before.view(-1).view(torch.uint8).numpy()
+    return Saved([(f".{name}", own) for name, own in hooks.items()], restore, digest(content))
+
+
+def _generator(generator: torch.Generator) -> Saved:
+    before = generator.get_state()
+    return Saved((), partial(generator.set_state, before), digest(before.numpy()))
+
+
+def _immutable(value: object) -> Saved:
+    return Saved(value=repr(value))
+
+
+SAVERS.update(
+    {
+        Tensor: _tensor,
+        torch.Generator: _generator,
+        **dict.fromkeys((torch.dtype, torch.device, torch.Size, torch.memory_format), _immutable),
+    }
+)
+GLOBAL_GENERATORS.append(
+    GlobalGenerator(
+        torch.default_generator.manual_seed,
+        lambda: torch.get_rng_state().numpy(),
+        lambda state: torch.set_rng_state(torch.from_numpy(state)),
+    )
+)

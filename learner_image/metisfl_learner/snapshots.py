@@ -1,0 +1,217 @@
+"""Returns an object, and everything that it refers to, to an earlier state.
+
+That happens in place, so closures and bound methods stay valid, which they would not in a deep copy. A type of which it
+is not known how to do that is refused. Modules, and what can be imported from them by name, belong to the process, and
+are left as they are.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import pickle
+import random
+import re
+import sys
+import types
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from functools import partial, reduce
+from pathlib import PurePath
+from typing import Any, NamedTuple
+
+import numpy as np
+
+_HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
+_VALUES = (str, bytes, int, float, complex, range, types.NoneType, PurePath, Enum, re.Pattern, np.generic, np.dtype)
+_OF_PROCESS = (types.ModuleType, logging.Logger, np.ufunc, types.MethodDescriptorType)
+
+
+class SnapshotError(Exception):
+    """The object refers to something whose state cannot be restored."""
+
+
+@dataclass(frozen=True)
+class Saved:
+    """The state of one object, without its attributes."""
+
+    parts: Iterable[tuple[str, Any]] = ()
+    """The objects that it refers to, each with what is appended to its path, such as "[0]"."""
+
+    restore: Callable[[], object] | None = None
+    value: str | None = None
+    """Equal for objects with the same content."""
+
+
+class GlobalGenerator(NamedTuple):
+    """The functions of a library's global generator of random numbers."""
+
+    seed: Callable[[int], object]
+    get_state: Callable[[], Any]
+    set_state: Callable[[Any], object]
+
+
+class Snapshot:
+    """The present state of the `roots`, with whose names paths begin. Arrays are copied. Raises SnapshotError."""
+
+    def __init__(self, /, **roots: object) -> None:
+        self.values: dict[str, str] = {}
+        """The `Saved.value` of each object that has one, by its path."""
+
+        self._restorers: list[Callable[[], object]] = []
+        seen: dict[int, object] = {}  # It refers to the objects, so that no other one can get their id.
+        waiting = deque(roots.items())
+        while waiting:
+            path, each = waiting.popleft()
+            if isinstance(each, _VALUES):
+                self.values[path] = repr(each)
+            elif id(each) not in seen and not _belongs_to_process(each):
+                seen[id(each)] = each
+                for saved in _saved(each, path):
+                    waiting.extend((path + step, part) for step, part in saved.parts)
+                    self._restorers += filter(None, [saved.restore])
+                    if saved.value is not None:
+                        self.values[path] = saved.value
+
+    def restore(self) -> None:
+        for restore in self._restorers:
+            restore()
+
+
+def digest(array: Any) -> str:
+    """The `Saved.value` of an array."""
+    return hashlib.sha256(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data).hexdigest()
+
+
+def _belongs_to_process(value: Any) -> bool:
+    if isinstance(value, _OF_PROCESS):
+        return True
+    if not (callable(value) and isinstance(name := getattr(value, "__qualname__", None), str)):
+        return False
+    module: Any = sys.modules.get(getattr(value, "__module__", ""))
+    return reduce(lambda owner, part: getattr(owner, part, None), name.split("."), module) is value
+
+
+def _saved(value: Any, path: str) -> list[Saved]:
+    kind = type(value)
+    base = next(each for each in kind.__mro__ if each in SAVERS or not _has_only_attributes(each))
+    # The attributes of a class are not saved, so a class that a function defines could carry state.
+    saved = SAVERS[base](value) if base in SAVERS and (kind is base or _belongs_to_process(kind)) else None
+    if saved is None:
+        raise SnapshotError(f"{path}, of type {kind.__qualname__}, cannot be reset")
+    if not kind.__dictoffset__:
+        return [saved]
+    attributes = vars(value)
+    before = dict(attributes)
+
+    def restore() -> None:
+        if type(value) is not kind:
+            object.__setattr__(value, "__class__", kind)
+        if (now := vars(value)) is not attributes:
+            object.__setattr__(value, "__dict__", now := attributes)
+        now.clear()
+        now.update(before)
+
+    return [saved, Saved([(f".{name}", part) for name, part in before.items()], restore)]
+
+
+def _has_only_attributes(kind: type) -> bool:
+    """Whether a class is written in Python, and adds no state beside `__dict__`."""
+    members = vars(kind).values()
+    is_native = kind.__flags__ & (_HEAP_TYPE | _IMMUTABLE_TYPE) != _HEAP_TYPE
+    is_native |= isinstance(vars(kind).get("__new__"), types.BuiltinFunctionType)
+    return not is_native and not any(isinstance(each, types.MemberDescriptorType) for each in members)
+
+
+def _items(values: Iterable[Any]) -> list[tuple[str, Any]]:
+    return [(f"[{index}]", each) for index, each in enumerate(values)]
+
+
+def _entries(mapping: Mapping[Any, Any]) -> list[tuple[str, Any]]:
+    """Other keys than texts can differ between equal objects, as the numbers of PyTorch's hooks do."""
+    values = [(f"[{key if isinstance(key, str) else at!r}]", each) for at, (key, each) in enumerate(mapping.items())]
+    return values + _items(key for key in mapping if not isinstance(key, _VALUES))
+
+
+def _dictionary(kind: Any, value: Any) -> Saved:
+    before = dict(kind.items(value))
+
+    def restore() -> None:
+        kind.clear(value)
+        for key, each in before.items():
+            kind.__setitem__(value, key, each)
+
+    return Saved([*_entries(before), (".default_factory", getattr(value, "default_factory", None))], restore)
+
+
+def _collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Saved:
+    before = list(kind.__iter__(value))
+
+    def restore() -> None:
+        kind.clear(value)
+        add(value, before)
+
+    return Saved(_items(before), restore)
+
+
+def _members(*names: str) -> Callable[[Any], Saved]:
+    return lambda value: Saved([(f".{name}", getattr(value, name)) for name in names])
+
+
+def _cell(cell: types.CellType) -> Saved | None:
+    try:
+        return Saved([("", cell.cell_contents)], partial(setattr, cell, "cell_contents", cell.cell_contents))
+    except ValueError:  # The variable has no value yet.
+        return None
+
+
+def _array(array: Any) -> Saved | None:
+    if array.dtype.hasobject:
+        return None
+    if not array.flags.writeable:
+        return Saved([(".base", array.base)] if isinstance(array.base, np.ndarray) else (), value=digest(array))
+    before = array.copy()
+
+    def restore() -> None:
+        array.flags.writeable = True
+        np.copyto(array, before)
+
+    return Saved((), restore, digest(array))
+
+
+def _by_its_state(generator: Any) -> Saved:
+    before = pickle.dumps(generator.__getstate__())
+    return Saved((), lambda: generator.__setstate__(pickle.loads(before)), before.hex())
+
+
+SAVERS: dict[type, Callable[[Any], Saved | None]] = {
+    object: lambda _: Saved(),
+    **{kind: partial(_dictionary, kind) for kind in (dict, OrderedDict, defaultdict)},
+    list: partial(_collection, list, list.extend),
+    deque: partial(_collection, deque, deque.extend),
+    set: partial(_collection, set, set.update),
+    tuple: lambda values: Saved(_items(values)),
+    frozenset: lambda values: Saved(_items(values)),
+    types.MappingProxyType: lambda mapping: Saved(_entries(mapping)),
+    types.SimpleNamespace: lambda _: Saved(),
+    types.FunctionType: _members("__closure__", "__defaults__", "__kwdefaults__"),
+    types.CellType: _cell,
+    types.MethodType: _members("__self__", "__func__"),
+    types.BuiltinFunctionType: _members("__self__"),
+    partial: _members("func", "args", "keywords"),
+    slice: _members("start", "stop", "step"),
+    np.ndarray: _array,
+    np.random.Generator: lambda generator: _by_its_state(generator.bit_generator),
+    np.random.RandomState: _by_its_state,
+    random.Random: _by_its_state,
+}
+"""By type, also for its subclasses in Python. They return None for a value that they cannot restore. Adapters add the
+types of their frameworks."""
+
+GLOBAL_GENERATORS = [
+    GlobalGenerator(random.seed, random.getstate, random.setstate),
+    GlobalGenerator(np.random.seed, np.random.get_state, np.random.set_state),
+]
+"""Adapters add those of their frameworks."""

@@ -1,0 +1,100 @@
+"""Keeps an instance of a `Reusable` learner for all clients of a group.
+
+Each client must get what a new instance would be. That holds if the constructor knows nothing of the client, has the
+same result each time, and if that result can be restored. All three are checked.
+"""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from metisfl import logs
+from metisfl.entrypoints import explain
+from metisfl_learner.devices import automatic_device
+from metisfl_learner.learner import Learner, LearnerContext
+from metisfl_learner.members import documented
+from metisfl_learner.snapshots import GLOBAL_GENERATORS, Snapshot, SnapshotError, digest
+
+_OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
+"""The fields of a context that differ between the clients of a group, except for the logger."""
+
+
+class NotKeptError(Exception):
+    """The instance cannot serve several clients. The message says why."""
+
+
+class _ClientNeeded(BaseException):
+    """It is not an Exception, so that `except Exception` in a learner's code does not catch it."""
+
+
+class _GroupContext(LearnerContext):
+    """It lacks the fields `_OF_CLIENT` until it gets those of a client."""
+
+    def __getattr__(self, name: str) -> Any:
+        raise _ClientNeeded(name) if name in _OF_CLIENT else AttributeError(name)
+
+    @property
+    def device(self) -> str:
+        # A worker stays on one GPU.
+        return self.parameters.get("device") or automatic_device(0)
+
+
+class KeptLearner:
+    """`new_context`: makes one of any client of the group. Raises NotKeptError."""
+
+    def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
+        values, states = _without_weights(learner_class, new_context())
+        self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
+        # The two constructors began with different states, so equal ones show that they seed the generator.
+        self._states = [(each, each.get_state()) for each in GLOBAL_GENERATORS]
+        self._seeded = [pickle.dumps(state) in states for _, state in self._states]
+        if differing := [path for path, value in values.items() if self._snapshot.values.get(path) != value]:
+            raise NotKeptError(f"{differing[0]} differs between new instances; seed it, or set it in load_client()")
+
+    def for_client(self, client: LearnerContext) -> tuple[Learner, LearnerContext]:
+        """The learner as its constructor has left it, and its context, which is now that of the client. The result of
+        an earlier call must not be used any more."""
+        self._snapshot.restore()
+        vars(self._context).update({name: getattr(client, name) for name in (*_OF_CLIENT, "logger")})
+        for (generator, state), is_seeded in zip(self._states, self._seeded, strict=True):
+            if is_seeded:
+                generator.set_state(state)
+            else:
+                generator.seed(client.partition.index)
+        return self._learner, self._context
+
+
+def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[bytes]]:
+    """The values in a new instance, and the states of the global generators. Weights that the federation replaces may
+    be random."""
+    learner, _, snapshot = _construct(learner_class, context, seed=0)
+    states, weights = [pickle.dumps(each.get_state()) for each in GLOBAL_GENERATORS], set[str]()
+    with suppress(Exception):  # They may be made in load_client().
+        weights.update(
+            map(digest, (*learner.initial_weights().values(), *documented(learner).frozen_weights().values()))
+        )
+    return {path: value for path, value in snapshot.values.items() if value not in weights}, states
+
+
+def _construct(
+    learner_class: type[Learner], client: LearnerContext, seed: int
+) -> tuple[Learner, LearnerContext, Snapshot]:
+    group = logs.logger("metisfl_learner", group=client.learner_id.rpartition("-")[0])
+    context = _GroupContext(**vars(replace(client, logger=group)))
+    for name in _OF_CLIENT:
+        del vars(context)[name]
+    for generator in GLOBAL_GENERATORS:
+        generator.seed(seed)
+    try:
+        learner = learner_class(context)
+        return learner, context, Snapshot(self=learner, context=context)
+    except _ClientNeeded as needed:
+        raise NotKeptError(f"its constructor uses context.{needed}; move that code to load_client()") from None
+    except SnapshotError as error:
+        raise NotKeptError(f"{error}; create it in load_client()") from None
+    except BaseException as error:
+        raise NotKeptError(f"keeping it raised {explain(error)}") from error

@@ -1,0 +1,233 @@
+"""A learner that is kept across clients has the results of new instances, whatever a client leaves in it."""
+
+import importlib.util
+import random
+import sys
+import threading
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.terms import training_of
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import Federation
+from metisfl_learner import Reusable
+from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
+from metisfl_learner.snapshots import Snapshot
+from metisfl_learner.updates.results import ReceivedModel
+from metisfl_simulation.workers import jobs, runner
+
+TASKS = [(1, "a-0"), (1, "a-1"), (1, "b-0"), (2, "a-1"), (2, "b-0"), (2, "a-0"), (3, "a-2"), (3, "a-0")]
+
+
+class Network(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.first, self.norm, self.last = nn.Linear(4, 6), nn.BatchNorm1d(6), nn.Linear(6, 3)
+        self.register_buffer("drift", torch.zeros(6), persistent=False)
+        self.mask = torch.ones(1).expand(6)
+        self.calls = 0
+
+    def forward(self, x):
+        self.calls += 1
+        self.drift += 0.01
+        return self.last(nn.functional.dropout(self.norm(self.first(x)) * self.mask + self.drift, 0.2, self.training))
+
+
+class Plain(TorchLearner, Reusable):
+    created = 0
+
+    def __init__(self, context):
+        Plain.created += 1
+        torch.manual_seed(0)
+        model = Network()
+        super().__init__(context, model, **self.options(model))
+
+    def options(self, model):
+        return {}
+
+    def load_client(self):
+        # The constructor has seeded the global generator, so the clients take their parts of the same examples.
+        x, index = torch.randn(100, 4), self.context.partition.index
+        x = x[20 * index :][: 14 + index]
+        self.set_examples((x[4:], x[4:, :3].argmax(1)), (x[:4], x[:4, :3].argmax(1)))
+
+
+class WithState(Plain):
+    def options(self, model):
+        model.first.requires_grad_(False)
+        return {
+            "optimizer": lambda parameters, rate: torch.optim.Adam(parameters, rate),
+            "scheduler": lambda optimizer: torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5),
+            "loss": lambda out, y: nn.functional.cross_entropy(out, y) + model.last.weight.square().sum() / model.calls,
+            "keep_optimizer": True,
+            "send": [name for name in names_without_batch_norm(model) if not name.startswith("first")],
+        }
+
+
+class Untidy(Plain):
+    """Each client changes all that it can reach."""
+
+    def __init__(self, context):
+        super().__init__(context)
+        self.seen, self.offsets, self.sizes = [], np.zeros(2), {"all": {1}}
+        self.generators = np.random.default_rng(0), random.Random(0), torch.Generator().manual_seed(0)
+        self.model.last.bias.register_hook(lambda gradient: gradient / 2)
+        count = 0
+
+        def counted():
+            nonlocal count
+            count += 1
+            return count
+
+        self.counted = counted
+
+    def train(self, weights, task):
+        model, (numpy, python, own) = self.model, self.generators
+        drawn = numpy.random() + numpy.spawn(1)[0].random() + python.random() + torch.rand(1, generator=own).item()
+        found = len(self.seen) + self.offsets.sum() + len(self.sizes["all"]) + self.counted() + model.calls + drawn
+        found += hasattr(self, "last") + sum(each.grad is not None for each in model.parameters())
+        model.first.register_forward_hook(lambda module, inputs, output: output * 1.1)
+        for parameter in (model.last.weight, model.last.bias):
+            parameter.register_hook(lambda gradient: gradient * 2)
+        model.first.weight.register_post_accumulate_grad_hook(lambda own: setattr(own, "grad", 2 * own.grad))
+        self.last = result = super().train(weights, task)
+        self.seen.append(task.round)
+        self.offsets += 1
+        self.sizes["all"].add(self.train_examples)
+        if task.round == 1:
+            self.context.warn("Own", f"this is {self.context.learner_id}")
+        model.drift.data += 1
+        model.first.bias.requires_grad_(False)
+        model.norm.eval()
+        model.double()
+        nn.utils.parametrize.register_parametrization(model.last, "weight", nn.Tanh())
+        return type(result)(result.weights, result.examples, metrics={"found": found})
+
+
+class ReadsPartition(Plain):
+    def options(self, model):
+        return {"max_grad_norm": 0.1 + self.given.partition.index}
+
+    def __init__(self, context):
+        self.given = context
+        super().__init__(context)
+
+
+class Unseeded(Plain):
+    def options(self, model):
+        model.rng = np.random.default_rng()
+        return {}
+
+
+class Locked(Plain):
+    def options(self, model):
+        self.lock = threading.Lock()
+        return {}
+
+
+def answers(folder, kind):
+    """Of one worker, which gets each client's state back as the driver would pass it."""
+    spec = {
+        "learner": {"entrypoint": f"{kind.__module__}:{kind.__name__}"},
+        "learnerGroups": [{"name": "a", "replicas": 3}, {"name": "b"}],
+        "training": {"batchSize": 4},
+        "termination": {"maxRounds": 3},
+    }
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
+    federation = Federation.model_validate(head | {"spec": spec})
+    folder.mkdir()
+    worker = runner.Runner(jobs.Setup(federation, "u", PartitionPlan.of(federation.spec), folder / "frozen"), folder)
+    first = worker.run(jobs.Introduce("a-0", True), None)
+    model, states = ReceivedModel(first.description.layout.pack(first.initial_weights), None), {}
+    Plain.created = 0
+    found = [worker.run(jobs.Measure(["a-2", "b-0"], first.description), None).sizes]
+    for round, client in TASKS:
+        settings = training_of(federation.spec.training, seed=round).message()
+        task = pb.Task(task_id="1", kind=pb.TASK_KIND_TRAIN, round=round, model_version=round - 1, training=settings)
+        done = worker.run(jobs.Execute(client, task, states.get(client, {}), evaluate=True, train=True), model)
+        assert not done.failure
+        states[client], (upload,) = done.state, done.uploads
+        metrics = list(upload.header.report.metrics)
+        warnings = {each.reason: each.message for each in done.warnings}
+        found.append((warnings, done.evaluation, metrics, upload.sections[0].tobytes(), done.state))
+    return found
+
+
+def of_new_instances(folder, kind, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(runner.Runner, "_reused", lambda self, kind, terms, client: (None, client))
+        return answers(folder, kind)
+
+
+@pytest.mark.parametrize("kind", [Plain, WithState, Untidy])
+def test_a_kept_learner_has_the_results_of_new_instances(tmp_path, monkeypatch, kind):
+    kept = answers(tmp_path / "kept", kind)
+    assert Plain.created == 4, "two for each group"
+    assert kept == of_new_instances(tmp_path / "new", kind, monkeypatch)
+
+
+def test_the_example_is_kept(tmp_path, monkeypatch):
+    spec = importlib.util.spec_from_file_location("phones", Path(__file__).parents[3] / "examples/phones/learner.py")
+    monkeypatch.setitem(sys.modules, "phones", phones := importlib.util.module_from_spec(spec))
+    spec.loader.exec_module(phones)
+    assert answers(tmp_path / "kept", phones.Phone) == of_new_instances(tmp_path / "new", phones.Phone, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause"),
+    [
+        (ReadsPartition, "its constructor uses context.partition"),
+        (Unseeded, "self.model.rng differs between new instances"),
+        (Locked, "self.lock, of type lock, cannot be reset"),
+    ],
+)
+def test_a_learner_that_cannot_be_kept_is_created_for_each_task(tmp_path, monkeypatch, kind, cause):
+    found = answers(tmp_path / "kept", kind)
+    assert all(cause in warnings.pop("LearnerNotKept") for warnings, *_ in found[1:])
+    assert found == of_new_instances(tmp_path / "new", kind, monkeypatch)
+
+
+class RandomWeights(TorchLearner, Reusable):
+    def __init__(self, context):
+        super().__init__(context, nn.Linear(4, 3))
+
+    def load_client(self):
+        self.set_examples((torch.randn(8, 4), torch.arange(8) % 3), None)
+
+
+def test_without_a_seed_each_client_draws_its_own_numbers_whoever_came_before(tmp_path, monkeypatch):
+    monkeypatch.setattr(f"{__name__}.TASKS", [(1, "a-0"), (1, "a-1"), (1, "a-0")])
+    _, first, other, again = answers(tmp_path / "kept", RandomWeights)
+    assert first == again != other
+    assert not first[0]
+
+
+class NotReusable(TorchLearner):
+    """It has used the names of the interface before they had a meaning."""
+
+    def __init__(self, context):
+        Plain.created += 1
+        super().__init__(context, nn.Linear(4, 3), (torch.randn(8, 4), torch.arange(8) % 3), None)
+
+    def load_client(self):
+        raise AssertionError
+
+    set_examples = load_client
+
+
+def test_other_learners_are_created_for_each_task(tmp_path):
+    answers(tmp_path / "new", NotReusable)
+    assert Plain.created == 2 + len(TASKS)
+
+
+def test_a_buffer_that_has_joined_a_graph_leaves_it():
+    buffer = torch.zeros(2)
+    snapshot = Snapshot(buffer=buffer)
+    buffer += torch.ones(2, requires_grad=True)
+    snapshot.restore()
+    assert (buffer.tolist(), buffer.requires_grad) == ([0, 0], False)
