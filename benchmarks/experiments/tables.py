@@ -67,19 +67,21 @@ def prepare(file: Path) -> None:
         read(statistics_of(TABLE, totals, histograms, cells, search.shared).to_json())
 
 
-def seconds(work: Callable[[Path], object], file: Path) -> float:
-    began = time.perf_counter()
+def seconds(work: Callable[[Path], object], file: Path) -> tuple[float, float]:
+    """On the clock, and of all processors."""
+    began, used = time.perf_counter(), time.process_time()
     work(file)
-    return time.perf_counter() - began
+    return time.perf_counter() - began, time.process_time() - used
 
 
 def main() -> None:
     for rows in map(int, sys.argv[1:]):
         with TemporaryDirectory() as folder:
             write_table(file := Path(folder) / "table.csv", rows)
-            runs = [(seconds(pd.read_csv, file), seconds(prepare, file)) for _ in range(RUNS)]
-        theirs, ours = map(statistics.median, zip(*runs, strict=True))
+            runs = [(*seconds(pd.read_csv, file), *seconds(prepare, file)) for _ in range(RUNS)]
+        theirs, their_cpu, ours, our_cpu = map(statistics.median, zip(*runs, strict=True))
         print(f"{rows} rows: pandas {theirs:.2f} s, context.table {ours:.2f} s, ratio {ours / theirs:.2f}")
+        print(f"  CPU time: pandas {their_cpu:.2f} s, context.table {our_cpu:.2f} s, ratio {our_cpu / their_cpu:.2f}")
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, PlainSerializer
 from metisfl.api.statistics import ColumnStatistics, StatisticsDocument
 from metisfl.spec.derived import recipe_of, table_from
 from metisfl.spec.table import ColumnSpec, Scaling, TableSpec
+from metisfl.tables.threads import in_threads
 from metisfl.wire.input_names import NameList
 
 Columns: TypeAlias = Mapping[str, NDArray[Any]]
@@ -106,9 +107,12 @@ class Preparation(BaseModel):
     def inputs(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """These rows as an array of shape (rows, features)."""
         inputs = np.empty((len(rows), len(self.features)), np.float32)
-        for start in range(0, len(rows), _BLOCK_ROWS):
+
+        def fill(start: int) -> None:
             block = slice(start, start + _BLOCK_ROWS)
             inputs[block] = self._by_feature(columns, rows[block]).T
+
+        list(in_threads(fill, range(0, len(rows), _BLOCK_ROWS), len(rows)))
         return inputs
 
     def _by_feature(self, columns: Columns, rows: NDArray[np.intp]) -> NDArray[np.float32]:

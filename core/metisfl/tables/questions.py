@@ -6,7 +6,8 @@ import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import islice
+from functools import partial
+from itertools import chain, islice
 from typing import Annotated, Literal, Self, TypeAlias
 
 import numpy as np
@@ -20,6 +21,7 @@ from metisfl.spec.derived import recipe_of
 from metisfl.spec.table import ColumnSpec, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateDeviations, PrivateMeans, PrivateSize
+from metisfl.tables.threads import in_threads
 from metisfl.wire.sums import MAX_COUNT, Shape, SumError, Summands
 
 CELLS = 1024
@@ -186,14 +188,17 @@ class Moments(_Question):
     def answer(self, counted: Counted) -> Summands:
         # Unlike a count, a wide number of rows cannot wrap around.
         wide, counts = [counted.size], [1]
-        for column in counted.table.columns:
-            values = self._values(counted, column.name)
-            counts += [1, len(values), len(counted.rows) - len(values)] if len(values) else [0, 0, 0]
-            if column.values is None:
-                wide += _power_sums(values)
-            else:
-                counts += np.bincount(values, minlength=len(column.values)).tolist()
+        for sums, own in in_threads(partial(self._of_column, counted), counted.table.columns, len(counted.rows)):
+            wide += sums
+            counts += own
         return Summands(tuple(wide), np.array(counts, np.int64))
+
+    def _of_column(self, counted: Counted, column: ColumnSpec) -> tuple[list[int], list[int]]:
+        values = self._values(counted, column.name)
+        counts = [1, len(values), len(counted.rows) - len(values)] if len(values) else [0, 0, 0]
+        if column.values is None:
+            return _power_sums(values), counts
+        return [], counts + np.bincount(values, minlength=len(column.values)).tolist()
 
     def part_of(self, table: TableSpec, total: Summands) -> Summands:
         """The answer, from the one about all columns."""
@@ -241,7 +246,7 @@ class Grid(BaseModel):
         for start in range(0, len(values), _BLOCK_VALUES):
             block = values[start : start + _BLOCK_VALUES]
             with np.errstate(over="ignore"):
-                places = np.arcsinh(((block - self.centre) / self.width).astype(np.float32))
+                places = _arcsinh(((block - self.centre) / self.width).astype(np.float32))
             places *= (CELLS - 2) / (2 * _REACH)
             places += (CELLS - 1) / 2
             cells = places.clip(0, CELLS - 2).astype(np.intp)
@@ -271,8 +276,11 @@ class Histograms(_Question):
 
     def answer(self, counted: Counted) -> Summands:
         counts = np.zeros(self.shape(counted.table).counts, np.int64)
-        for cells, (name, grid) in zip(counts.reshape(-1, CELLS), self.grids.items(), strict=True):
-            cells[:] = grid.count(self._values(counted, name))
+        found = in_threads(
+            lambda name: self.grids[name].count(self._values(counted, name)), self.grids, len(counted.rows)
+        )
+        for cells, own in zip(counts.reshape(-1, CELLS), found, strict=True):
+            cells[:] = own
         return Summands((0,), counts)
 
     def totals(self, total: Summands) -> dict[str, NDArray[np.int64]]:
@@ -304,8 +312,14 @@ class Ranges(_Question):
 
     def answer(self, counted: Counted) -> Summands:
         wide, counts = [0], np.zeros(self.shape(counted.table).counts, np.int64)
-        for parts, (name, edges) in zip(counts.reshape(-1, _PARTS), self._edges(), strict=True):
-            values = np.sort(counted.between(name, edges[0], edges[-1])[: None if self.asks(name) else 0])
+
+        def within(name: str) -> list[NDArray[np.float64]]:
+            return [
+                np.sort(counted.between(name, *each)[: None if self.asks(name) else 0]) for each in self.ranges[name]
+            ]
+
+        found = chain.from_iterable(in_threads(within, self.ranges, len(counted.rows)))
+        for parts, (_, edges), values in zip(counts.reshape(-1, _PARTS), self._edges(), found, strict=True):
             parts[:] = np.diff(values.searchsorted(edges))
             wide += _power_sums(values)
         return Summands(tuple(wide), counts)
@@ -351,6 +365,12 @@ def _width(column: ColumnSpec) -> int:
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
     if unknown := set(names) - {column.name for column in table.columns if column.is_number}:
         raise SumError(f"spec.table has no number '{min(unknown)}'")
+
+
+def _arcsinh(x: NDArray[np.float32]) -> NDArray[np.float32]:
+    """Infinite above 10¹⁹. NumPy's own takes five times as long on processors without AVX-512."""
+    result: NDArray[np.float32] = np.copysign(np.log(np.abs(x) + np.sqrt(x * x + 1)), x)
+    return result
 
 
 def _power_sums(values: NDArray[np.float64]) -> list[int]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import cached_property
+from functools import cached_property, reduce
 from typing import Any, Self
 
 import numpy as np
@@ -115,6 +115,19 @@ class Sheet:
                 return self
         kept = np.delete(np.arange(len(self.rows)), empty)
         return replace(self, columns=[cells.take(kept) for cells in self.columns], rows=self.rows[kept])
+
+
+def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
+    """Texts that are numbers as programs write them, or one of `missing`, which become NaN. Raises ArrowInvalid."""
+    texts = pa.concat_arrays([pa.array([], texts.type), *getattr(texts, "chunks", [texts])])  # one array, from offset 0
+    # Comparing is faster than is_in. The result becomes the bitmap of valid cells, for which no text is copied.
+    valid = reduce(pc.and_, (pc.not_equal(texts, marker) for marker in missing))
+    valid = pc.fill_null(valid, False) if valid.null_count else valid
+    texts = pa.Array.from_buffers(texts.type, len(texts), [valid.buffers()[1], *texts.buffers()[1:]])
+    # Arrow's own conversion to NumPy would copy the numbers.
+    numbers = np.frombuffer(pc.cast(texts, pa.float64()).buffers()[1], np.float64, len(texts))
+    numbers[np.flatnonzero(~np.asarray(valid))] = np.nan
+    return numbers
 
 
 def decoded(text: bytes, encoding: str = "utf-8") -> str:

@@ -18,7 +18,8 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import comparable
 from metisfl.tables.preparation import Columns
-from metisfl_learner.tables.cells import BOOLEANS, Cells, Sheet
+from metisfl.tables.threads import in_threads
+from metisfl_learner.tables.cells import BOOLEANS, Cells, Sheet, plain_numbers
 from metisfl_learner.tables.errors import TableError
 
 Digests: TypeAlias = NDArray[np.uint64]
@@ -52,15 +53,21 @@ def row_digests(sheet: Sheet, converted: Columns, position: Callable[[str], int]
             raise TableError(f"row {row}, column '{person}': the person is missing; every row needs one", person)
         return digests
     numbers = {position(name): values for name, values in converted.items() if values.dtype.kind == "f"}
+    headings = list(map(comparable, sheet.headings))
+
+    def of_column(index: int) -> Digests:
+        cells = sheet.columns[index]
+        # As float32, because formats differ in the digits that they keep.
+        is_parsed = index in numbers and not cells.labels  # Labels may have been read in place of the codes.
+        column = _of_converted(cells, numbers[index]) if is_parsed else _of_cells(cells, np.float32)
+        column *= _of_words(pa.array([headings[index]]))[0] | np.uint64(1)
+        return column
+
+    # R and pandas write the numbers of rows without a heading. They change when rows are removed.
+    named = [index for index, heading in enumerate(headings) if not _ROW_NUMBERS.fullmatch(heading)]
     digests = np.zeros(len(sheet.rows), np.uint64)
-    for index, (heading, cells) in enumerate(zip(map(comparable, sheet.headings), sheet.columns, strict=True)):
-        # R and pandas write the numbers of rows without a heading. They change when rows are removed.
-        if not _ROW_NUMBERS.fullmatch(heading):
-            # As float32, because formats differ in the digits that they keep.
-            is_parsed = index in numbers and not cells.labels  # Labels may have been read in place of the codes.
-            column = _of_converted(cells, numbers[index]) if is_parsed else _of_cells(cells, np.float32)
-            column *= _of_words(pa.array([heading]))[0] | np.uint64(1)
-            digests += column
+    for column in in_threads(of_column, named, len(sheet.rows)):
+        digests += column
     return digests
 
 
@@ -82,6 +89,8 @@ def _of_converted(cells: Cells, numbers: NDArray[np.float64]) -> Digests:
     again = np.flatnonzero(~((numbers < 1000) & (numbers > -1000)))
     large = numbers[again]
     again = again[np.isnan(large) | (large == np.rint(large))]
+    if len(again) and cells.numbers is None:  # Most are empty, and taking them would copy all texts.
+        again = again[np.asarray(pc.binary_length(cells.texts))[again] > 0]
     if len(again):
         stored = None if cells.numbers is None else cells.numbers[again]
         digests[again] = _of_cells(Cells(cells.texts.take(again), stored), np.float32)
@@ -123,8 +132,7 @@ def _of_texts(cells: Cells, precision: Any) -> Digests:
 
 def _plain_numbers(texts: Any) -> NDArray[np.float64]:
     """Raises ArrowInvalid."""
-    missing = pc.or_(pc.equal(texts, ""), pc.equal(texts, "NA"))
-    return np.asarray(pc.cast(pc.if_else(missing, None, texts), pa.float64()), np.float64)
+    return plain_numbers(texts, ("", "NA"))
 
 
 def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
@@ -132,9 +140,11 @@ def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
     for start in range(0, len(numbers), _BLOCK_ROWS):
         with np.errstate(over="ignore"):
             block = numbers[start : start + _BLOCK_ROWS].astype(precision) + precision(0)  # -0.0 becomes 0.0
-        bits = block.view(f"u{block.itemsize}").astype(np.uint64) + np.uint64(1)
+        bits = digests[start : start + _BLOCK_ROWS]
+        bits[:] = block.view(f"u{block.itemsize}")
+        bits += np.uint64(1)
         bits[np.isnan(block)] = 0
-        digests[start : start + _BLOCK_ROWS] = _mixed(bits)
+        _mixed(bits)
     return digests
 
 

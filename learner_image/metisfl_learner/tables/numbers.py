@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import reduce
 from typing import Any
 
 import numpy as np
@@ -15,7 +14,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from metisfl.spec.table import ColumnSpec
-from metisfl_learner.tables.cells import Cells, as_text
+from metisfl_learner.tables.cells import Cells, as_text, plain_numbers
 from metisfl_learner.tables.errors import CellError, shown
 from metisfl_learner.tables.options import ColumnOptions
 
@@ -102,7 +101,7 @@ def legible_numbers(cells: Cells, decimal: str | None) -> NDArray[np.float64]:
     mark, other = (",", ".") if decimal == "," else (".", ",")
     with suppress(pa.ArrowInvalid):
         if mark == ".":
-            return _with_stored(_cast(_without(cells.texts, pc.equal(cells.texts, ""))), cells)
+            return _with_stored(plain_numbers(cells.texts, [""]), cells)
     texts = pc.utf8_trim_whitespace(cells.texts)
     first, second = (_digits(_without(texts, ~_matches(texts, _pattern(each))), each) for each in (mark, other))
     return _with_stored(np.where(np.isnan(first), second, first), cells)
@@ -116,8 +115,7 @@ def _parsed(texts: Any, notation: Notation) -> NDArray[np.float64]:
     if notation.decimal == "." or pc.max(pc.binary_length(texts)).as_py() == 0:
         # A cast that fails takes as long as one that succeeds, so the most common markers are removed first.
         with suppress(pa.ArrowInvalid):
-            missing = (pc.equal(texts, marker) for marker in ("", "NA", *notation.missing))  # faster than is_in
-            return _cast(_without(texts, reduce(pc.or_, missing)))
+            return plain_numbers(texts, ("", "NA", *notation.missing))
     texts = pc.utf8_trim_whitespace(texts)
     markers = pa.array([*MISSING_NUMBERS, *(marker.lower() for marker in notation.missing)])
     texts = _without(texts, pc.is_in(pc.utf8_lower(texts), markers))

@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
+from metisfl.tables.threads import in_threads
 from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.categories import ABSENT, declares_labels, to_indices
 from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
@@ -191,12 +192,17 @@ def _declared_columns(
     declared = dict(zip(positions_of(named, sheet.headings), columns, strict=True))
     numeric = {at: sheet.columns[at] for at, column in declared.items() if column.is_number}
     notations = dict(zip(declared, notations_of(sheet, named, list(map(numeric.get, declared)), options), strict=True))
-    converted = {}
-    for at, column in declared.items():
+
+    def convert(at: int) -> NDArray[Any]:
+        column = declared[at]
         if problem := sheet.unreadable.get(sheet.headings[at]):
             raise TableError(f"column '{column.name}' {problem}", column.name)
+        return _converted(sheet.columns[at], column, notations[at], column.name not in lenient)
+
+    converted, results = {}, in_threads(convert, declared, len(sheet.rows))
+    for column in declared.values():
         try:
-            converted[column.name] = _converted(sheet.columns[at], column, notations[at], column.name not in lenient)
+            converted[column.name] = next(results)
         except CellError as error:
             # Advice about one cell would turn a row that is no example into one.
             refuse_words(sheet, error.index, list(numeric), options)
@@ -206,6 +212,7 @@ def _declared_columns(
                 sheet, {each: values.get(each, ()) for each in range(len(sheet.columns))}, legible, options
             )
             raise TableError(error.at(sheet.rows[error.index], column.name), column.name) from None
+    results.close()
     others = {at: () for at in range(len(sheet.columns)) if at not in declared}
     refuse_summaries(sheet, others, [converted[declared[at].name] for at in numeric], options)
     blanked = [

@@ -9,7 +9,6 @@ import hashlib
 from dataclasses import dataclass
 
 import numpy as np
-import pandas as pd
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
@@ -71,7 +70,7 @@ def _encrypted(digests: Digests, key: str) -> Digests:
 def _copy_numbers(digests: Digests) -> Digests:
     """For each row, the number of identical rows before it."""
     numbers = np.zeros(len(digests), np.uint64)
-    if len(pd.unique(digests)) < len(digests):  # faster than sorting
+    if not np.diff(np.sort(digests)).all():  # much faster than a stable order
         order = np.argsort(digests, kind="stable")
         numbers[order] = np.arange(len(digests)) - np.searchsorted(digests[order], digests[order])
     return numbers

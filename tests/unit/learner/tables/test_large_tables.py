@@ -1,0 +1,91 @@
+"""The shortcuts for large tables give what the plain ways give."""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pytest
+
+from metisfl.tables import preparation, threads
+from metisfl.tables.questions import CELLS, Grid
+from metisfl_learner.tables import digests
+from metisfl_learner.tables.cells import Cells, plain_numbers
+from tests.unit.learner.tables.sites import category, context_for, text_file
+
+MARKERS = ["", "NA", "-99"]
+TEXTS = [*MARKERS, "0", "-0.0", "1.5", "+2", "1e3", "1234", "1.234", ".5", "nan", "inf", "1e999", "0.30000000000000004"]
+INVALID = [" 1", "1,5", "n/a", "0x10", "１"]
+
+
+def random_column(chance, texts):
+    """In chunks, of which some are empty or begin within their buffers."""
+    kind = [pa.string(), pa.large_string()][chance.integers(2)]
+    chunks = [pa.array(chance.choice(texts, chance.integers(20)).tolist(), kind) for _ in range(chance.integers(4))]
+    chunks = [each[chance.integers(3) :] for each in chunks]
+    return chunks[0] if len(chunks) == 1 else pa.chunked_array(chunks, kind)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_numbers_are_those_of_a_cast(seed):
+    chance = np.random.default_rng(seed)
+    for _ in range(100):
+        texts = random_column(chance, [*TEXTS, None, *chance.choice(INVALID, chance.integers(2))])
+        try:
+            expected = pc.cast(
+                pa.array([None if t in MARKERS else t for t in texts.to_pylist()], pa.string()), "float64"
+            )
+        except pa.ArrowInvalid:
+            with pytest.raises(pa.ArrowInvalid):
+                plain_numbers(texts, MARKERS)
+        else:
+            assert plain_numbers(texts, MARKERS).tobytes() == np.asarray(expected, np.float64).tobytes()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_digests_of_converted_numbers_are_those_of_their_cells(seed):
+    chance = np.random.default_rng(seed)
+    for _ in range(40):
+        cells = Cells(random_column(chance, [text for text in TEXTS if text not in ("inf", "1e999")]))
+        found = digests._of_converted(cells, plain_numbers(cells.texts, MARKERS))
+        assert found.tolist() == digests._of_cells(cells, np.float32).tolist()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_grid_counts_as_a_search_among_its_edges(seed):
+    chance = np.random.default_rng(seed)
+    for _ in range(20):
+        deviation = 10 ** chance.uniform(-20, 20)
+        grid = Grid.around(deviation * chance.normal() * 10 ** chance.uniform(-2, 9), deviation)
+        far = chance.normal(size=2000) * 10 ** chance.uniform(-30, 24, 2000)
+        near = grid.centre + deviation * chance.standard_cauchy(2000)
+        values = np.concatenate([far, near, grid.edges, *(np.nextafter(grid.edges, to) for to in (-np.inf, np.inf))])
+        expected = np.bincount(grid.edges.searchsorted(values, "right"), minlength=CELLS)
+        assert grid.count(values).tolist() == expected.tolist()
+
+
+def outcome(folder, text):
+    """The arrays after the statistics, or the message."""
+    columns = [{"name": name} for name in "abc"] + [category("d", "x", "y")]
+    context = context_for(columns, scaling="Standard", statistics="BeforeTraining")
+    context.tables.alone = True
+    try:
+        table = context.table(text_file(folder, text))
+    except ValueError as error:
+        return str(error)
+    return table.train.x.tobytes(), table.test.x.tobytes(), context.tables.statistics
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_threads_change_neither_results_nor_messages(tmp_path, monkeypatch, seed):
+    chance = np.random.default_rng(seed)
+    cells = np.column_stack(
+        [chance.normal(50, 20, (200, 3)).round(seed % 3).astype(str), chance.choice(["x", "y"], 200)]
+    )
+    for _ in range(seed % 4):
+        cells[chance.integers(200), chance.integers(4)] = chance.choice(["", "NA", "12 cm", "Total", "1e30"])
+    text = "a,b,c,d\n" + "".join(",".join(row) + "\n" for row in cells)
+    expected = outcome(tmp_path, text)
+    assert seed % 4 or not isinstance(expected, str)
+    monkeypatch.setattr(threads, "LEAST_ROWS", 0)
+    monkeypatch.setattr(threads, "usable_processors", lambda: 3)
+    monkeypatch.setattr(preparation, "_BLOCK_ROWS", 16)
+    assert outcome(tmp_path, text) == expected
