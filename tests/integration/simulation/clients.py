@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 
 from metisfl.extensions import Aggregation, Selection
-from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from metisfl_learner import Capability, Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.pooling import PooledMetrics
 
@@ -57,6 +57,29 @@ class Client(NumpyLearner):
         if not marker.exists():
             marker.touch()
             os._exit(9) if self.quirk == "exit" else os.read(os.pipe()[0], 1)
+
+
+class Kept(NumpyLearner, Reusable):
+    """Its gradient counts its calls in a task, which would show a client that begins with another one's count."""
+
+    def __init__(self, context):
+        super().__init__(context, {"w": np.zeros(8, np.float32)})
+        self.calls = {}
+
+    def load_client(self):
+        x = np.random.default_rng(self.context.partition.index).normal(size=(25, 8)).astype(np.float32)
+        self.set_examples((x[5:], x[5:].sum(axis=1)), (x[:5], x[:5].sum(axis=1)))
+
+    def gradient(self, weights, inputs, targets):
+        calls = self.calls[self.round] = self.calls.get(self.round, 0) + 1
+        return {"w": inputs.T @ (inputs @ weights["w"] - targets) / len(targets) + calls}
+
+    def measure(self, weights, inputs, targets):
+        return {"loss": float(np.mean((inputs @ weights["w"] - targets) ** 2))}
+
+    def train(self, weights, task):
+        self.round = task.round
+        return super().train(weights, task)
 
 
 class Still(Client):
