@@ -23,6 +23,7 @@ from metisfl.differential_privacy.randomness import PrivateRng
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import CANCEL_SECONDS
+from metisfl.tables.threads import limit_threads
 from metisfl_learner.devices import Placement, automatic_device
 from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.persons import PersonIds
@@ -165,8 +166,11 @@ class LearnerContext:
         Call it in the constructor. While the statistics of all sites are not known, it ends the constructor, which is
         called again later. So read the table first, and do not catch BaseException.
 
+        A large table is read in up to four threads, and in no more than parameter `threads`, or else OMP_NUM_THREADS.
+
         Raises ValueError with row and column if the table does not match the declaration.
         """
+        limit_threads(self.threads if "threads" in self.parameters else None)
         parameters = dict(self.parameters)
         evaluate_on = parameters.pop(EVALUATE_ON, None)
         chosen = FileOptions(**options).overridden_by(parameters)
@@ -538,10 +542,14 @@ class Reusable(ABC):
 
     A worker keeps one instance for each group. Before each task, it returns the instance and all that it refers to
     (attributes, parameters, buffers, gradients, hooks, generators) to the state after the constructor, and calls
-    `load_client`. So the results are those of new instances. Global variables and attributes of classes are not reset.
-    The global generators of Python, NumPy and PyTorch's CPU continue from the constructor if it seeds them, and are
-    otherwise seeded with the partition. The worker has a copy of all tensors and writable arrays of the instance, and
-    restores them for each task, so do not keep a large data set in an attribute that the constructor sets.
+    `load_client`. So the results are those of new instances. The worker has a copy of all tensors and writable arrays
+    of the instance, and restores them for each task, so do not keep a large data set in an attribute that the
+    constructor sets.
+
+    Global variables and attributes of classes are not reset. Set those that differ between groups in `load_client`, and
+    do not use the learner or its model as the key of a cache, because all clients have the same one. The global
+    generators of Python, NumPy and PyTorch's CPU continue from the constructor if it seeds them. Otherwise, they are
+    seeded with the partition and, if `load_client` does not use them, with the round.
 
     In these cases, the simulation creates an instance for each task, and warns with `LearnerNotKept`:
 
@@ -549,6 +557,8 @@ class Reusable(ABC):
     - Two new instances differ in more than the weights that the federation replaces, as with an unseeded generator.
     - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
       one of another framework than NumPy and PyTorch.
+    - It or such an object has a method with `functools.cache` or `lru_cache`.
+    - A task has made a change that cannot be undone, such as `resize` of an array.
     """
 
     @abstractmethod

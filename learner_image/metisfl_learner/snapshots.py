@@ -8,17 +8,19 @@ are left as they are.
 from __future__ import annotations
 
 import hashlib
+import inspect
 import logging
 import pickle
 import random
 import re
 import sys
 import types
+import weakref
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from functools import partial, reduce
+from functools import cache, partial, reduce
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
@@ -27,6 +29,7 @@ import numpy as np
 _HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8
 _VALUES = (str, bytes, int, float, complex, range, types.NoneType, PurePath, Enum, re.Pattern, np.generic, np.dtype)
 _OF_PROCESS = (types.ModuleType, logging.Logger, np.ufunc, types.MethodDescriptorType)
+_CACHE = type(cache(len))
 
 
 class SnapshotError(Exception):
@@ -65,7 +68,7 @@ class Snapshot:
         waiting = deque(roots.items())
         while waiting:
             path, each = waiting.popleft()
-            if isinstance(each, _VALUES):
+            if _is_value(each):
                 self.values[path] = repr(each)
             elif id(each) not in seen and not _belongs_to_process(each):
                 seen[id(each)] = each
@@ -76,6 +79,7 @@ class Snapshot:
                         self.values[path] = saved.value
 
     def restore(self) -> None:
+        """Raises SnapshotError, or an exception of a library, after a change that cannot be undone."""
         for restore in self._restorers:
             restore()
 
@@ -83,6 +87,12 @@ class Snapshot:
 def digest(array: Any) -> str:
     """The `Saved.value` of an array."""
     return hashlib.sha256(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data).hexdigest()
+
+
+def _is_value(value: Any) -> bool:
+    """Subclasses can have attributes, and a row of a structured array is a view."""
+    has_state = isinstance(value, np.void) or (hasattr(value, "__dict__") and not isinstance(value, Enum | PurePath))
+    return isinstance(value, _VALUES) and not has_state
 
 
 def _belongs_to_process(value: Any) -> bool:
@@ -95,12 +105,17 @@ def _belongs_to_process(value: Any) -> bool:
 
 
 def _saved(value: Any, path: str) -> list[Saved]:
-    kind = type(value)
+    kind: type = type(value)
     base = next(each for each in kind.__mro__ if each in SAVERS or not _has_only_attributes(each))
     # The attributes of a class are not saved, so a class that a function defines could carry state.
     saved = SAVERS[base](value) if base in SAVERS and (kind is base or _belongs_to_process(kind)) else None
     if saved is None:
-        raise SnapshotError(f"{path}, of type {kind.__qualname__}, cannot be reset")
+        raise SnapshotError(f"{path}, of type {kind.__qualname__}, cannot be reset; create it in load_client()")
+    if method := _cached_method(kind):
+        raise SnapshotError(
+            f"{path}.{method}() has a cache, which would give a client the result of the one before; use "
+            "functools.cached_property, or a cached function outside the class"
+        )
     if not kind.__dictoffset__:
         return [saved]
     attributes = vars(value)
@@ -115,6 +130,18 @@ def _saved(value: Any, path: str) -> list[Saved]:
         now.update(before)
 
     return [saved, Saved([(f".{name}", part) for name, part in before.items()], restore)]
+
+
+@cache
+def _cached_method(kind: type) -> str | None:
+    """The name of a method or property with `functools.cache`, whose key is the instance."""
+    for name, member in (each for base in kind.__mro__ for each in vars(base).items()):
+        function = member.fget if isinstance(member, property) else member
+        if isinstance(function, types.FunctionType):
+            function = inspect.unwrap(function, stop=lambda each: isinstance(each, _CACHE))
+        if isinstance(function, _CACHE):
+            return name
+    return None
 
 
 def _has_only_attributes(kind: type) -> bool:
@@ -132,7 +159,7 @@ def _items(values: Iterable[Any]) -> list[tuple[str, Any]]:
 def _entries(mapping: Mapping[Any, Any]) -> list[tuple[str, Any]]:
     """Other keys than texts can differ between equal objects, as the numbers of PyTorch's hooks do."""
     values = [(f"[{key if isinstance(key, str) else at!r}]", each) for at, (key, each) in enumerate(mapping.items())]
-    return values + _items(key for key in mapping if not isinstance(key, _VALUES))
+    return values + _items(key for key in mapping if not _is_value(key))
 
 
 def _dictionary(kind: Any, value: Any) -> Saved:
@@ -175,6 +202,8 @@ def _array(array: Any) -> Saved | None:
     before = array.copy()
 
     def restore() -> None:
+        if (array.shape, array.dtype) != (before.shape, before.dtype):
+            raise SnapshotError("the shape or dtype of an array has been changed in place")
         array.flags.writeable = True
         np.copyto(array, before)
 
@@ -201,6 +230,7 @@ SAVERS: dict[type, Callable[[Any], Saved | None]] = {
     types.MethodType: _members("__self__", "__func__"),
     types.BuiltinFunctionType: _members("__self__"),
     partial: _members("func", "args", "keywords"),
+    weakref.ref: lambda reference: Saved([("()", reference())]),
     slice: _members("start", "stop", "step"),
     np.ndarray: _array,
     np.random.Generator: lambda generator: _by_its_state(generator.bit_generator),

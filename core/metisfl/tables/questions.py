@@ -245,7 +245,7 @@ class Grid(BaseModel):
             return np.bincount(edges.searchsorted(values, "right"), minlength=CELLS)
         for start in range(0, len(values), _BLOCK_VALUES):
             block = values[start : start + _BLOCK_VALUES]
-            with np.errstate(over="ignore"):
+            with np.errstate(over="ignore", under="ignore"):
                 places = _arcsinh(((block - self.centre) / self.width).astype(np.float32))
             places *= (CELLS - 2) / (2 * _REACH)
             places += (CELLS - 1) / 2

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import TypeVar
 
 from metisfl.host.platforms import usable_processors
@@ -17,12 +19,27 @@ LEAST_ROWS = 200_000
 _MOST_THREADS = 4
 """Each needs memory for a few copies of a column."""
 
+_limit: int | None = None
+
+
+def limit_threads(limit: int | None) -> None:
+    """For the whole process, like the limits of numerical libraries. With None, OMP_NUM_THREADS applies."""
+    global _limit
+    _limit = limit
+
+
+def _threads() -> int:
+    outermost = os.environ.get("OMP_NUM_THREADS", "").partition(",")[0].strip()
+    limit = _limit or (int(outermost) if outermost.isdecimal() else 0) or _MOST_THREADS
+    return min(limit, usable_processors(), _MOST_THREADS)
+
 
 def in_threads(function: Callable[[T], R], items: Iterable[T], rows: int) -> Generator[R, None, None]:
     """Like `map`: results and exceptions come in the order of the items. `rows`: the size of the table."""
-    threads = min(usable_processors(), _MOST_THREADS) if rows >= LEAST_ROWS else 1
+    threads = _threads() if rows >= LEAST_ROWS else 1
     if threads == 1:
         yield from map(function, items)
         return
+    caller = copy_context()  # It has the settings of np.errstate.
     with ThreadPoolExecutor(threads, "table") as pool:
-        yield from pool.map(function, items)
+        yield from pool.map(lambda item: caller.copy().run(function, item), items)

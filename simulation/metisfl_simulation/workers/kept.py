@@ -12,12 +12,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+import numpy as np
+
 from metisfl import logs
 from metisfl.entrypoints import explain
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.members import documented
-from metisfl_learner.snapshots import GLOBAL_GENERATORS, Snapshot, SnapshotError, digest
+from metisfl_learner.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
 
 _OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
@@ -35,7 +37,10 @@ class _GroupContext(LearnerContext):
     """It lacks the fields `_OF_CLIENT` until it gets those of a client."""
 
     def __getattr__(self, name: str) -> Any:
-        raise _ClientNeeded(name) if name in _OF_CLIENT else AttributeError(name)
+        if name not in _OF_CLIENT:
+            raise AttributeError(name)
+        vars(self)["_needed"] = name  # A bare `except` would hide the exception.
+        raise _ClientNeeded(name)
 
     @property
     def device(self) -> str:
@@ -52,20 +57,33 @@ class KeptLearner:
         # The two constructors began with different states, so equal ones show that they seed the generator.
         self._states = [(each, each.get_state()) for each in GLOBAL_GENERATORS]
         self._seeded = [pickle.dumps(state) in states for _, state in self._states]
+        self._unseeded: list[tuple[GlobalGenerator, bytes]] = []
         if differing := [path for path, value in values.items() if self._snapshot.values.get(path) != value]:
             raise NotKeptError(f"{differing[0]} differs between new instances; seed it, or set it in load_client()")
 
     def for_client(self, client: LearnerContext) -> tuple[Learner, LearnerContext]:
         """The learner as its constructor has left it, and its context, which is now that of the client. The result of
-        an earlier call must not be used any more."""
-        self._snapshot.restore()
+        an earlier call must not be used any more. Raises NotKeptError."""
+        try:
+            self._snapshot.restore()
+        except Exception as error:
+            raise NotKeptError(f"it cannot be reset after a task: {error}") from error
         vars(self._context).update({name: getattr(client, name) for name in (*_OF_CLIENT, "logger")})
+        self._unseeded.clear()
         for (generator, state), is_seeded in zip(self._states, self._seeded, strict=True):
             if is_seeded:
                 generator.set_state(state)
             else:
                 generator.seed(client.partition.index)
+                self._unseeded.append((generator, pickle.dumps(generator.get_state())))
         return self._learner, self._context
+
+    def begin_round(self, round: int) -> None:
+        """Call it after `load_client`. Generators that the learner has not touched must not repeat in each round."""
+        seed = int(np.random.SeedSequence([round, self._context.partition.index]).generate_state(1)[0])
+        for generator, state in self._unseeded:
+            if pickle.dumps(generator.get_state()) == state:
+                generator.seed(seed)
 
 
 def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[bytes]]:
@@ -91,10 +109,12 @@ def _construct(
         generator.seed(seed)
     try:
         learner = learner_class(context)
+        if "_needed" in vars(context):
+            raise _ClientNeeded(vars(context)["_needed"])
         return learner, context, Snapshot(self=learner, context=context)
     except _ClientNeeded as needed:
         raise NotKeptError(f"its constructor uses context.{needed}; move that code to load_client()") from None
     except SnapshotError as error:
-        raise NotKeptError(f"{error}; create it in load_client()") from None
+        raise NotKeptError(str(error)) from None
     except BaseException as error:
         raise NotKeptError(f"keeping it raised {explain(error)}") from error

@@ -124,6 +124,8 @@ class Runner:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
+            if isinstance(kept := self._kept.get(job.learner.rpartition("-")[0]), KeptLearner):
+                kept.begin_round(task.round)
             self._load_frozen(prepared, task)
             done.setup_seconds = time.perf_counter() - began
             pays = task.HasField("privacy") and not job.train
@@ -194,13 +196,13 @@ class Runner:
     ) -> tuple[Learner | None, LearnerContext]:
         """The group's instance with its context, or else None and the client's context."""
         group = client.learner_id.rpartition("-")[0]
-        if group not in self._kept:
-            try:
+        try:
+            if group not in self._kept:
                 self._kept[group] = KeptLearner(learner_class, lambda: local_context(terms, {}))
-            except NotKeptError as error:
-                self._kept[group] = str(error)
-        if isinstance(kept := self._kept[group], KeptLearner):
-            return kept.for_client(client)
+            if isinstance(kept := self._kept[group], KeptLearner):
+                return kept.for_client(client)
+        except NotKeptError as error:
+            self._kept[group] = kept = str(error)
         problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"
         client.warn("LearnerNotKept", problem, harmless=True)
         return None, client

@@ -1,5 +1,6 @@
 """A learner that is kept across clients has the results of new instances, whatever a client leaves in it."""
 
+import functools
 import importlib.util
 import random
 import sys
@@ -15,9 +16,9 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
-from metisfl_learner import Reusable
+from metisfl_learner import Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
-from metisfl_learner.snapshots import Snapshot
+from metisfl_learner.snapshots import Snapshot, SnapshotError
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_simulation.workers import jobs, runner
 
@@ -130,6 +131,59 @@ class Locked(Plain):
         return {}
 
 
+class CachedMethod(Plain):
+    @functools.cache  # noqa: B019 - the mistake that is tested
+    def examples(self):
+        x = torch.randn(10 + self.context.partition.index, 4)
+        return x, x[:, :3].argmax(1)
+
+    def load_client(self):
+        self.set_examples(self.examples(), self.examples())
+
+
+class HidesPartition(Plain):
+    def __init__(self, context):
+        try:
+            self.index = context.partition.index
+        except BaseException:  # noqa: BLE001 - the mistake that is tested
+            self.index = 0
+        super().__init__(context)
+
+
+class Expanded(Plain):
+    def options(self, model):
+        del model.mask
+        model.register_buffer("mask", torch.ones(1).expand(6))
+        model.register_buffer("unsent", torch.arange(3.0).expand(2, 3), persistent=False)
+        model.norm = nn.Identity()
+        return {"micro_batch_size": 2, "loss": lambda out, y: (out - out.mean(0)).square().mean()}
+
+
+class ExpandedAndFrozen(Expanded):
+    def options(self, model):
+        return super().options(model) | {"send": "trainable"}
+
+
+class Recurrent(Plain):
+    """An LSTM has weak references to its parameters."""
+
+    def options(self, model):
+        model.first = nn.LSTM(4, 6)
+        model.first.register_forward_hook(lambda module, inputs, output: output[0])
+        return {}
+
+
+class Reshapes(Plain):
+    def options(self, model):
+        self.offsets = np.zeros(2)
+        return {}
+
+    def load_client(self):
+        self.offsets.resize((1, *self.offsets.shape))
+        super().load_client()
+        self.model.drift += self.offsets.ndim
+
+
 def answers(folder, kind):
     """Of one worker, which gets each client's state back as the driver would pass it."""
     spec = {
@@ -164,7 +218,7 @@ def of_new_instances(folder, kind, monkeypatch):
         return answers(folder, kind)
 
 
-@pytest.mark.parametrize("kind", [Plain, WithState, Untidy])
+@pytest.mark.parametrize("kind", [Plain, WithState, Untidy, Expanded, ExpandedAndFrozen, Recurrent])
 def test_a_kept_learner_has_the_results_of_new_instances(tmp_path, monkeypatch, kind):
     kept = answers(tmp_path / "kept", kind)
     assert Plain.created == 4, "two for each group"
@@ -182,6 +236,9 @@ def test_the_example_is_kept(tmp_path, monkeypatch):
     ("kind", "cause"),
     [
         (ReadsPartition, "its constructor uses context.partition"),
+        (HidesPartition, "its constructor uses context.partition"),
+        (CachedMethod, "self.examples() has a cache"),
+        (Reshapes, "it cannot be reset after a task"),
         (Unseeded, "self.model.rng differs between new instances"),
         (Locked, "self.lock, of type lock, cannot be reset"),
     ],
@@ -231,3 +288,31 @@ def test_a_buffer_that_has_joined_a_graph_leaves_it():
     buffer += torch.ones(2, requires_grad=True)
     snapshot.restore()
     assert (buffer.tolist(), buffer.requires_grad) == ([0, 0], False)
+
+
+class Noisy(Learner, Reusable):
+    def load_client(self):
+        self.train_examples = self.test_examples = 1
+
+    def initial_weights(self):
+        return {"w": np.zeros(2, np.float32)}
+
+    def train(self, weights, task):
+        return TrainingResult({"w": weights["w"] + np.random.normal(size=2).astype(np.float32)}, 1)
+
+    def evaluate(self, weights):
+        return Evaluation(1, {})
+
+
+def test_a_client_draws_other_numbers_in_each_round(tmp_path):
+    assert len({upload for *_, upload, _ in answers(tmp_path / "kept", Noisy)[1:]}) == len(TASKS)
+
+
+class Label(str):
+    pass
+
+
+@pytest.mark.parametrize("value", [Label("a"), np.zeros(1, [("count", int)])[0]])
+def test_a_value_that_can_change_is_refused(value):
+    with pytest.raises(SnapshotError, match="cannot be reset"):
+        Snapshot(value=value)

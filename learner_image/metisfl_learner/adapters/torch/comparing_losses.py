@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.batches import batch_size, parts_of, tensors_in
+from metisfl_learner.adapters.torch.buffers import restored_buffers
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.means import Mean, Means
 
@@ -94,11 +95,8 @@ def whole_batch_losses(
         with seeded(seeds[index], model.parameters()):  # the same dropout in both passes
             return forward(parts[index])
 
-    buffers = [(buffer, buffer.clone()) for buffer in model.buffers()]
-    with torch.no_grad():
+    with torch.no_grad(), restored_buffers(model):
         pairs = [_with_tensors(pair, map(_as_leaf, tensors_in(pair))) for pair in map(run, range(len(parts)))]
-        for buffer, value in buffers:
-            buffer.copy_(value)
     leaves = [each.requires_grad_() for outputs, _ in pairs for each in _floats(outputs)]
     value = loss(*_concatenated(pairs))
     gradients = iter(torch.autograd.grad(value, leaves, retain_graph=True, materialize_grads=True))

@@ -23,6 +23,7 @@ from metisfl_learner.adapters.torch.batches import (
     moved,
     parts_of,
 )
+from metisfl_learner.adapters.torch.buffers import restored_buffers
 from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.comparing_losses import Coupling, coupling_of, differs_in_parts, whole_batch_losses
 from metisfl_learner.adapters.torch.devices import move_to_device
@@ -505,8 +506,5 @@ def _is_plain_sgd(optimizer: Any, parameters: Iterable[nn.Parameter]) -> bool:
 @contextmanager
 def _unchanged(model: nn.Module) -> Iterator[None]:
     """Restore a model's buffers, such as running statistics, and PyTorch's random numbers."""
-    before = [(buffer, buffer.clone()) for buffer in model.buffers()]
-    with seeded(0, model.parameters()):
+    with restored_buffers(model), seeded(0, model.parameters()):
         yield
-    for buffer, value in before:
-        buffer.copy_(value)

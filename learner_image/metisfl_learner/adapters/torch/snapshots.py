@@ -7,6 +7,7 @@ from functools import partial
 import torch
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.torch.buffers import unexpanded
 from metisfl_learner.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGenerator, Saved, digest
 
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
@@ -18,12 +19,8 @@ def _tensor(tensor: Tensor) -> Saved | None:
         return None
     if tensor.layout is not torch.strided or tensor.is_quantized or tensor.is_meta or tensor.is_inference():
         return None
-    # An expanded tensor cannot be written, but its first element along each such axis can.
     memory, requires_grad = tensor.data, tensor.requires_grad
-    values = memory.as_strided(
-        [size if step else min(size, 1) for size, step in zip(memory.shape, memory.stride(), strict=True)],
-        memory.stride(),
-    )
+    values = unexpanded(memory)
     before = torch.empty(values.shape, dtype=values.dtype, device="cpu").copy_(values)
     hooks = {name: getattr(tensor, name) for name in _HOOKS}
 

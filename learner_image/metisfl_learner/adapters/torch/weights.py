@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.torch.buffers import is_expanded, unexpanded
 from metisfl_learner.adapters.torch.identities import memory_of
 from metisfl_learner.adapters.torch.quantized import load_scales, scale_names
 from metisfl_learner.learner import Weights
@@ -38,8 +39,11 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     prepare = _writable if only_copies else np.copy
     tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}
     load_scales(module, {name: tensors.pop(name) for name in scale_names(module, tensors)})
-    unexpected = getattr(module.load_state_dict(dict(tensors), strict=False), "unexpected_keys", ())
-    if only_copies and not unexpected:
+    for name, own in (expanded := _expanded_buffers(module, tensors)).items():
+        unexpanded(own).copy_(unexpanded(tensors[name], like=own))
+    others = {name: tensor for name, tensor in tensors.items() if name not in expanded}
+    unexpected = getattr(module.load_state_dict(others, strict=False), "unexpected_keys", ())
+    if only_copies and not unexpected and not expanded:
         return []
     given = {name: tensor_of(weights[name]) for name in tensors}
     if not unexpected:
@@ -48,7 +52,7 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
     with torch.no_grad():
         for name, target in module.state_dict().items():
             if name in given and isinstance(target, Tensor):
-                target.copy_(given[name])
+                unexpanded(target).copy_(unexpanded(given[name], like=target))
     if missed := _differing(module, given):
         raise ValueError(
             f"the global model cannot be loaded into '{missed[0]}': load_state_dict() does not accept this name, and "
@@ -60,8 +64,8 @@ def load(module: nn.Module, weights: Weights) -> list[str]:
 def accepts_own_names(module: nn.Module) -> bool:
     """Whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own state."""
     own = module.state_dict()
-    scales = set(scale_names(module, own))
-    tensors = {name: value for name, value in own.items() if name not in scales}
+    apart = {*scale_names(module, own), *_expanded_buffers(module, own)}
+    tensors = {name: value for name, value in own.items() if name not in apart}
     return not getattr(module.load_state_dict(tensors, strict=False), "unexpected_keys", ())
 
 
@@ -86,6 +90,12 @@ def tied_names(module: nn.Module) -> dict[str, str]:
         if isinstance(value, Tensor) and (earlier := first.setdefault(id(value), name)) != name:
             tied[name] = earlier
     return tied
+
+
+def _expanded_buffers(module: nn.Module, names: Container[str]) -> dict[str, Tensor]:
+    """Those with one of these names. `load_state_dict()` refuses them."""
+    buffers = module.named_buffers(remove_duplicate=False)
+    return {name: buffer for name, buffer in buffers if name in names and is_expanded(buffer)}
 
 
 def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:

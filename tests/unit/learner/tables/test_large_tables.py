@@ -1,5 +1,8 @@
 """The shortcuts for large tables give what the plain ways give."""
 
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -85,7 +88,31 @@ def test_threads_change_neither_results_nor_messages(tmp_path, monkeypatch, seed
     text = "a,b,c,d\n" + "".join(",".join(row) + "\n" for row in cells)
     expected = outcome(tmp_path, text)
     assert seed % 4 or not isinstance(expected, str)
+    monkeypatch.delenv("OMP_NUM_THREADS", raising=False)
     monkeypatch.setattr(threads, "LEAST_ROWS", 0)
     monkeypatch.setattr(threads, "usable_processors", lambda: 3)
     monkeypatch.setattr(preparation, "_BLOCK_ROWS", 16)
     assert outcome(tmp_path, text) == expected
+
+
+@pytest.mark.parametrize(
+    ("parameter", "variable", "expected"),
+    [(None, "", 4), (None, "1", 1), (None, "2,1", 2), (None, "0", 4), (None, "64", 4), ("1", "8", 1), ("3", "1", 3)],
+)
+def test_the_limit_on_threads_applies(tmp_path, monkeypatch, parameter, variable, expected):
+    sizes = []
+    monkeypatch.setenv("OMP_NUM_THREADS", variable)
+    monkeypatch.setattr(threads, "_limit", None)
+    monkeypatch.setattr(threads, "LEAST_ROWS", 0)
+    monkeypatch.setattr(threads, "usable_processors", lambda: 8)
+    monkeypatch.setattr(threads, "ThreadPoolExecutor", lambda size, _: sizes.append(size) or ThreadPoolExecutor(size))
+    context = replace(context_for([{"name": "a"}]), parameters={"threads": parameter} if parameter else {})
+    assert len(context.table(text_file(tmp_path, "a\n" + "".join(f"{row}\n" for row in range(50)))).train.x)
+    assert set(sizes) == {expected} - {1}
+
+
+def test_threads_have_the_callers_handling_of_numerical_errors(monkeypatch):
+    monkeypatch.setattr(threads, "_threads", lambda: 2)
+    with np.errstate(all="raise"):
+        assert list(threads.in_threads(lambda _: np.geterr(), range(3), threads.LEAST_ROWS)) == [np.geterr()] * 3
+        assert Grid(centre=0, width=1).count(np.array([1e-30])).sum() == 1
