@@ -101,6 +101,18 @@ def test_sites_send_one_of_two_siblings_unless_one_has_an_earlier_release(family
     assert nodes[0] == [max(1, count // 2) for count in nodes[1]]
 
 
+@pytest.mark.parametrize("column", ["a", "b", "y"])
+def test_no_sibling_is_computed_from_a_table_that_has_changed(column):
+    frame, log = examples("Gaussian"), []
+    run(frame, log=log, **TREES, trees=1)
+    (first, totals), (second, _) = [each for each in log if "rows" in each[1]][:2]
+    analysis = analysis_of(frame, **TREES, trees=1)
+    analysis.step(first, totals)
+    frame.loc[frame.index < 100, column] *= 3
+    with pytest.raises(AnalysisError, match="table has changed"):
+        analysis.step(second, analysis.contribute(rows_of(frame, analysis.columns), second))
+
+
 def test_a_site_answers_repeated_and_changed_questions_as_a_new_one_does():
     frame, log, other = examples("Binomial"), [], []
     run(frame, log=log, **TREES, trees=2)

@@ -341,11 +341,18 @@ def _loss(question: Question) -> Loss:
 
 
 def _with_siblings(forest: Forest, level: int, halves: Floats, above: Floats) -> Floats:
-    """The histograms of all open nodes. The differences are exact, because all sums are multiples of the unit."""
+    """The histograms of all open nodes. The differences are exact, because all sums are multiples of the unit.
+
+    Raises AnalysisError if the two levels have different rows. A site that has lost its state cannot notice that.
+    """
     nodes, asked = forest.open_nodes(level), forest.smaller_siblings(level)
     places, parents = nodes.searchsorted(asked), forest.open_nodes(level - 1).searchsorted((asked - 1) // 2)
     histograms = np.empty((3, len(nodes), *halves.shape[2:]))
     histograms[:, places], histograms[:, places ^ 1] = halves, above[:, parents] - halves
+    # Each bin of a parent's feature belongs to one child, so the other child has nothing in it.
+    split = histograms[:, np.arange(len(nodes)), forest.feature[-1, (nodes - 1) // 2]] != 0
+    if histograms[0].min() < 0 or (split[:, ::2] & split[:, 1::2]).any():
+        raise AnalysisError("a site's table has changed since the analyses began; create another federation")
     return histograms
 
 
