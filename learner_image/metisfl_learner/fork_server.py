@@ -18,6 +18,7 @@ import gc
 import importlib
 import json
 import os
+import re
 import select
 import signal
 import sys
@@ -43,6 +44,8 @@ _FOR_TABLES = (
 )
 """A learner imports these, and with them pandas and Pydantic, once it knows that the federation has a table."""
 
+_SETS_VARIABLES = re.compile(rb"environ(\[.*\] *=[^=]| *\|=|\.(setdefault|update)\()|(putenv|load_dotenv)\(")
+
 
 def main() -> int:
     """Handle requests until the input is closed. In each forked process, run the learner."""
@@ -67,28 +70,37 @@ def main() -> int:
 
 def _preload(module: str, others: Iterable[str]) -> None:
     """Import the modules that all learners need, and the libraries of the entrypoint's module that are safe to fork."""
-    for name in ("metisfl_learner.__main__", *_imports(module), *others):
+    if module.partition(".")[0] in FORK_SAFE:
+        libraries = [module, *others]
+    else:
+        source = _source(module)
+        # Libraries read their environment variables when they are imported, which the module expects to happen later.
+        libraries = [] if _SETS_VARIABLES.search(source) else [*_imports(source), *others]
+    for name in ("metisfl_learner.__main__", *libraries):
         if name.partition(".")[0] in FORK_SAFE:
             # Ignore errors here. The learner will report them.
             with suppress(Exception):
                 importlib.import_module(name)
 
 
-def _imports(module: str) -> Iterator[str]:
-    """Names of the modules that a module imports, found without running its code."""
-    if module.partition(".")[0] in FORK_SAFE:
-        yield module
-        return
-    path, source = None, ""
+def _source(module: str) -> bytes:
+    """The code of a module, found without running it. Empty if it cannot be read."""
+    path, file = None, ""
     for name in module.split("."):
         spec = PathFinder.find_spec(name, path)
         if spec is None:
-            return
-        path, source = spec.submodule_search_locations, spec.origin or ""
-    if not source.endswith(".py"):
-        return
-    with suppress(OSError, SyntaxError, ValueError):
-        for statement in ast.parse(Path(source).read_bytes()).body:
+            return b""
+        path, file = spec.submodule_search_locations, spec.origin or ""
+    try:
+        return Path(file).read_bytes() if file.endswith(".py") else b""
+    except OSError:
+        return b""
+
+
+def _imports(source: bytes) -> Iterator[str]:
+    """Names of the modules that this code imports."""
+    with suppress(SyntaxError, ValueError):
+        for statement in ast.parse(source).body:
             if isinstance(statement, ast.Import):
                 yield from (alias.name for alias in statement.names)
             elif isinstance(statement, ast.ImportFrom) and statement.module and not statement.level:

@@ -79,12 +79,26 @@ def test_each_has_its_own_random_numbers_of_pytorch(
 
 
 def test_learners_that_read_tables_are_forked_with_pandas(tmp_path: Path, environment: dict[str, str]) -> None:
-    (tmp_path / "user_code.py").write_text("import sys\nprint('loaded:', {'pandas', 'pyarrow'} <= sys.modules.keys())")
+    module = "import sys\nprint('loaded:', {'pandas', 'pyarrow'} <= sys.modules.keys(), flush=True)"
+    (tmp_path / "user_code.py").write_text(module)
     with ProcessGroup(tmp_path) as group:
         group.prepare_to_fork(environment, tables=True)
         learner = start(group, environment, "0")
         assert isinstance(learner, ForkedProcess)
         eventually(lambda: learner.log.exists() and "loaded: True" in learner.log.read_text(), "the module has run")
+
+
+def test_pandas_has_the_variables_that_a_module_sets_before_it_imports_it(
+    tmp_path: Path, environment: dict[str, str]
+) -> None:
+    setting = "import os\nos.environ['PANDAS_FUTURE_INFER_STRING'] = '0'\n"
+    module = setting + "import pandas\nprint('type:', pandas.Series(['a']).dtype, '.', flush=True)"
+    (tmp_path / "user_code.py").write_text(module)
+    with ProcessGroup(tmp_path) as group:
+        group.prepare_to_fork(environment, tables=True)
+        log = start(group, environment, "0").log
+        eventually(lambda: log.exists() and " .\n" in log.read_text(), "the module has run")
+        assert "type: object" in log.read_text()
 
 
 def test_the_exit_status_and_the_reason_arrive(
