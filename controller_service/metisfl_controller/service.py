@@ -76,9 +76,9 @@ class _RestServer(uvicorn.Server):
         yield
 
     async def stop(self, serving: asyncio.Task[None]) -> None:
-        """End the task of `serve`. Uvicorn pauses for up to 0.2 s, which only open connections need."""
+        """End the task of `serve`. Uvicorn pauses for up to 0.2 s, which only unfinished requests need."""
         self.should_exit = True
-        if self.started and not self.server_state.connections:
+        if self.started and not self.server_state.connections and not self.server_state.tasks:
             for server in self.servers:
                 server.close()
             serving.cancel()
