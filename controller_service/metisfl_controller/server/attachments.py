@@ -53,7 +53,8 @@ class Attachments:
         task.granted = self._grant(task.task_id)
         attachment = await self._attachment_for(task)
         if attachment is None:
-            self._has_downloaded = True
+            # A learner that continues a task may have its model already.
+            self._has_downloaded |= not task.continues
             return task
         self._conductor.metrics.sent(attachment.payload)
         return b"".join((task.SerializeToString(), *attachment.pieces))
@@ -79,13 +80,17 @@ class Attachments:
     async def _attachment_for(self, task: pb.Task) -> Attachment | None:
         """Shortens the task's deadline if the learner cannot know how long the attachment takes."""
         model = self._model_for(task.model_version)
-        # The memory for the attached model is that of the grant, which is not used until the model has arrived.
-        if model is None or model.nbytes > ATTACHED_BYTES or not task.granted or task.continues:
+        if model is None or model.nbytes > ATTACHED_BYTES:
             return None
         if self._learner.own_names:  # the attachment has the federation's names
             return None
         reserve = 0.0 if self._has_downloaded else self._slowest_seconds(model)
-        if reserve > SPARE_SHARE * task.deadline_seconds:
+        spare = SPARE_SHARE * task.deadline_seconds
+        if task.continues:  # This deadline replaces that of the earlier task, whose model may have been attached.
+            task.deadline_seconds -= min(reserve, spare)
+            return None
+        # The memory for the attached model is that of the grant, which is not used until the model has arrived.
+        if not task.granted or reserve > spare:
             return None
         async with self._turn:
             await asyncio.sleep(0)
