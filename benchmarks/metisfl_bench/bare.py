@@ -26,7 +26,7 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames, rpc
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer
-from metisfl.wire.limits import CHUNK_BYTES
+from metisfl.wire.limits import ATTACHED_BYTES, CHUNK_BYTES
 from metisfl.wire.sections import MODEL_SECTION
 from metisfl.wire.transport import Transport
 from metisfl_bench.layouts import LAYOUTS
@@ -50,7 +50,8 @@ class Bare:
 
 
 class BareServer:
-    """The same calls with the same answers as the controller's, without a state to speak of."""
+    """The same calls with the same answers as the controller's, without a state to speak of. Each task has the grant
+    for its upload, and a small model, as if the controller's memory had no limit."""
 
     def __init__(self, bare: Bare) -> None:
         self._bare = bare
@@ -62,11 +63,11 @@ class BareServer:
         layout, transport = LAYOUTS[bare.layout](bare.parameters), Transport(Codec(bare.codec))
         down = transport.upload(layout) if transport.holds else transport.download(layout)
         self._down = _download(down, whole_model(layout).content)
-        self._upload_chunks = -(-transport.upload(layout).nbytes // CHUNK_BYTES)
+        self._attached = self._down if sum(map(len, self._down)) <= ATTACHED_BYTES else []
+        self._upload_bytes = transport.upload(layout).nbytes
         terms = pb.JoinResponse(learner_id="load", lease=pb.Lease(id="bare", seconds=7200, heartbeat_seconds=7200))
         transport.tell(terms)
         self._terms = terms.SerializeToString()
-        self._grant = pb.UploadResponse(grant=pb.Grant(offsets=[0])).SerializeToString()
         receipt = pb.Receipt(outcome=pb.OUTCOME_ACCEPTED)
         self._receipt = pb.UploadResponse(receipt=receipt).SerializeToString()
 
@@ -108,10 +109,10 @@ class BareServer:
                 await context.write(message)
 
     async def _upload(self, messages: AsyncIterator[bytes], context: Any) -> None:
-        async for _ in messages:
-            await context.write(self._grant)
-            for _ in range(self._upload_chunks + 1):
-                await anext(messages)
+        async for first in messages:
+            if len(first) < self._upload_bytes:  # The chunks and the finish are not attached.
+                for _ in range(-(-self._upload_bytes // CHUNK_BYTES) + 1):
+                    await anext(messages)
             # Before the receipt: whoever has it may hang up, and that ends this call wherever it stands.
             self._uploads += 1
             if self._uploads == self._bare.learners:
@@ -123,7 +124,14 @@ class BareServer:
         self._uploads = 0
         self._starts.append(time.perf_counter())
         number = len(self._starts)
-        task = pb.Task(task_id=f"bare.{number}", kind=pb.TASK_KIND_TRAIN, round=number, model_version=number - 1)
+        task = pb.Task(
+            task_id=f"bare.{number}",
+            kind=pb.TASK_KIND_TRAIN,
+            round=number,
+            model_version=number - 1,
+            granted=True,
+            download=self._attached,
+        )
         if number > self._bare.rounds:
             task = pb.Task(kind=pb.TASK_KIND_STOP)
         message = task.SerializeToString()
