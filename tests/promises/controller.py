@@ -99,6 +99,8 @@ class _Controller:
             async for message in requests:
                 for warning in message.warnings:
                     self._record("warning", warning)
+                if isinstance(message, pb.SumMessage) and message.HasField("following"):
+                    self._record("masking", message.following)
                 if (kind := message.WhichOneof(message.DESCRIPTOR.oneofs[0].name)) == "values":
                     self._record(self._answers, pb.SumMessage(task_id=message.task_id), message.values)
                 elif isinstance(part := kind and getattr(message, kind), str):
@@ -121,7 +123,10 @@ class _Controller:
             for request in self._offers[0].questions:
                 task_id = f"question-{len(self._requests)}"
                 self._requests[task_id] = request
-                await context.write(pb.SumTask(task_id=task_id, **request.message))
+                # Every other sum uses keys that the site has announced in advance.
+                number = len(self._requests)
+                following = pb.FollowingSum(task_id=f"question-{number}") if number % 2 else None
+                await context.write(pb.SumTask(task_id=task_id, following=following, **request.message))
                 await self._follow(
                     task_id, self._answers, lambda step, at=task_id: context.write(pb.SumTask(task_id=at, masking=step))
                 )

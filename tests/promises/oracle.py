@@ -40,7 +40,7 @@ FIELDS = {
     "UploadHeader": "leaseId taskId kind baseVersion sections report unsent granted",
     "TrainingReport": "examples batches epochs seconds metrics undefinedMetrics metricsForMeans usedExamples "
     "evaluation privacy attestation stepSize",
-    "SumMessage": "leaseId taskId values masking failure warnings attestation",
+    "SumMessage": "leaseId taskId values masking failure warnings attestation following",
     "LeaveRequest": "leaseId error reason",
 }
 """What a site can send, as far as the promises below take it into account. Before you add a field, decide which of them
