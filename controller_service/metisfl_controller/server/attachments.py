@@ -4,9 +4,6 @@ upload. Each saves a round trip, and the messages that it takes.
 A learner needs the capability `Attachments`. With the grant, it starts its first attempt to upload at once, and sends
 an upload of up to 1 MiB as one message. Attachments occupy gRPC's buffers, so the memory budget limits the number of
 tasks that have them.
-
-A learner subtracts the time of its transfers from a task's deadline, and measures that time with a download. Until it
-has made one, a model is only attached if the deadline can spare the time that the slowest line would take.
 """
 
 from __future__ import annotations
@@ -17,16 +14,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import ATTACHED_BYTES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.state.registry import Learner
-from metisfl_controller.transfers.downloads import Attachment, Download, RetiredError
+from metisfl_controller.transfers.downloads import Download, RetiredError
 
 AT_A_TIME = 16
 """Number of models that are attached in one pass of the event loop. It frees the copies that were sent in between."""
-
-SLOWEST_BYTES_PER_SECOND = 125_000
-SLOWEST_ROUND_TRIP_SECONDS = 1.0
-
-SPARE_SHARE = 0.01
-"""The part of a deadline that may be given up to save a download."""
 
 
 class Attachments:
@@ -51,13 +42,11 @@ class Attachments:
         if task.kind != pb.TASK_KIND_TRAIN:
             return task
         task.granted = self._grant(task.task_id)
-        attachment = await self._attachment_for(task)
-        if attachment is None:
-            # A learner that continues a task may have its model already.
-            self._has_downloaded |= not task.continues
-            return task
-        self._conductor.metrics.sent(attachment.payload)
-        return b"".join((task.SerializeToString(), *attachment.pieces))
+        # The learner downloads its first model, and so measures how much of a deadline its line takes.
+        measured, self._has_downloaded = self._has_downloaded, True
+        model = self._model_for(task.model_version)
+        # The memory for the attached model is that of the grant, which is not used until the model has arrived.
+        return await self._with_model(task, model) if task.granted and measured and not task.continues else task
 
     def end_grant(self) -> None:
         self._conductor.uploads.end_grant(self._granted)
@@ -77,32 +66,16 @@ class Attachments:
             return served.held.step(version, before)
         return served.newest if served.newest is not None and served.newest.version == version else None
 
-    async def _attachment_for(self, task: pb.Task) -> Attachment | None:
-        """Shortens the task's deadline if the learner cannot know how long the attachment takes."""
-        model = self._model_for(task.model_version)
+    async def _with_model(self, task: pb.Task, model: Download | None) -> pb.Task | bytes:
         if model is None or model.nbytes > ATTACHED_BYTES:
-            return None
+            return task
         if self._learner.own_names:  # the attachment has the federation's names
-            return None
-        reserve = 0.0 if self._has_downloaded else self._slowest_seconds(model)
-        spare = SPARE_SHARE * task.deadline_seconds
-        if task.continues:  # This deadline replaces that of the earlier task, whose model may have been attached.
-            task.deadline_seconds -= min(reserve, spare)
-            return None
-        # The memory for the attached model is that of the grant, which is not used until the model has arrived.
-        if not task.granted or reserve > spare:
-            return None
+            return task
         async with self._turn:
             await asyncio.sleep(0)
         try:
             attachment = await model.attachment()
         except RetiredError:
-            return None
-        task.deadline_seconds -= reserve
-        return attachment
-
-    def _slowest_seconds(self, model: Download) -> float:
-        """How long this model and an upload take on the slowest line."""
-        uploads = self._conductor.committed.uploads
-        assert uploads is not None
-        return 2 * SLOWEST_ROUND_TRIP_SECONDS + (model.nbytes + uploads.nbytes) / SLOWEST_BYTES_PER_SECOND
+            return task
+        self._conductor.metrics.sent(attachment.payload)
+        return b"".join((task.SerializeToString(), *attachment.pieces))

@@ -56,27 +56,11 @@ def attached_values(task: pb.Task) -> np.ndarray:
 
 async def test_a_round_of_a_small_model_is_one_message_each_way(training: Any) -> None:
     async with training("a-0", "a-1", attachments=True, arrays=SMALL) as (_, players, tasks):
-        assert all(task.granted for task in tasks)
-        np.testing.assert_array_equal(attached_values(tasks[0]), SMALL["w"])
+        assert [(task.granted, len(task.download)) for task in tasks] == [(True, 0)] * 2
         first = whole_upload(players[0], tasks[0], SMALL["w"] + 1)
         assert [await outcome(players[0], first) for _ in range(2)] == [pb.OUTCOME_ACCEPTED, pb.OUTCOME_DUPLICATE]
         assert await outcome(players[1], whole_upload(players[1], tasks[1], SMALL["w"] + 3)) == pb.OUTCOME_ACCEPTED
         np.testing.assert_array_equal(attached_values(await players[0].task("TRAIN")), SMALL["w"] + 2)
-
-
-@pytest.mark.parametrize(
-    ("parameters", "seconds", "reserve"), [(1000, 600, 2.064), (1000, 200, 0), (50_000, 600, 5.2), (100_000, 600, 0)]
-)
-async def test_a_first_model_is_attached_if_the_deadline_can_spare_the_time_of_the_slowest_line(
-    training: Any, stopped_clock: Any, parameters: int, seconds: int, reserve: float
-) -> None:
-    """Two round trips of a second, and both models at 1 Mbit/s. Otherwise, the learner measures its own line."""
-    arrays, protocol = {"w": np.zeros(parameters, np.float32)}, {"synchronous": {"roundDeadlineSeconds": seconds}}
-    async with training(attachments=True, arrays=arrays, protocol=protocol) as (_, (player,), (first,)):
-        await player.delivers(first)
-        second = await player.task("TRAIN")
-    assert (bool(first.download), bool(second.download)) == (reserve > 0, True)
-    assert [first.deadline_seconds, second.deadline_seconds] == pytest.approx([seconds - reserve] * 2, abs=0.01)
 
 
 async def test_a_broken_attached_upload_has_no_effect(training: Any) -> None:
@@ -219,23 +203,7 @@ async def test_learners_with_and_without_the_capability_train_together(
             model = load((await client.get(f"http://{endpoints['http']}/v1/models/latest")).content)
     np.testing.assert_array_equal(model["w"], SMALL["w"] + 6)
     # Three tasks to train and one to evaluate for each learner.
-    assert calls == {"attached": 3, "downloaded": 8 if damaged else 5, "granted": 3}
-
-
-async def test_a_held_model_can_begin_with_an_attachment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    downloaded, receive = [], transfers.receive
-
-    def downloading(call: Any, lease: str, into: Any) -> Any:
-        downloaded.append(into.what)
-        return receive(call, lease, into)
-
-    monkeypatch.setattr(transfers, "receive", downloading)
-    async with in_process.controller(tmp_path, in_process.federation(1, 3, transport={"codec": "Int4"})) as endpoints:
-        await in_process.learn(endpoints["grpc"], 0, Adding, tmp_path)
-        async with httpx.AsyncClient() as client:
-            model = load((await client.get(f"http://{endpoints['http']}/v1/models/latest")).content)
-    np.testing.assert_allclose(model["w"], SMALL["w"] + 3, atol=0.1)
-    assert downloaded == ["version 3"]  # for the last evaluation
+    assert calls == {"attached": 2, "downloaded": 8 if damaged else 6, "granted": 3}
 
 
 async def test_fetching_frozen_tensors_once_does_not_shorten_later_deadlines(
