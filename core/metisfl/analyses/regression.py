@@ -643,9 +643,9 @@ class Regression(BuiltIn):
 
     @property
     def _with_event(self) -> str:
-        return (
-            "with the rarer outcome" + " of their site" * self.is_stratified if self.both_outcomes else "with an event"
-        )
+        if not self.both_outcomes:
+            return "with an event"
+        return "with the rarer outcome of their site" if self.is_stratified else "with the rarer outcome"
 
     def _outcome_groups(self, totals: Arrays) -> list[int]:
         events = int(totals["events"])
