@@ -6,33 +6,28 @@ responses on standard output are `{"started": pid}` for each request in order, a
 learner exits, with a negative status for a signal. The server ends when its input is closed.
 
 Forking is safe as long as a process has no threads and no gRPC channels, and has not run a parallel region of OpenMP.
-Importing the packages in FORK_SAFE starts no threads. If it does after all, the server ends immediately, and learners
-are started separately.
+The `early_imports` start no threads. If they do after all, the server ends immediately, and learners are started
+separately.
 """
 
 from __future__ import annotations
 
-import ast
 import atexit
 import gc
 import importlib
 import json
 import os
-import re
 import select
 import signal
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any, NoReturn
 
 from metisfl.variables import LearnerVariable
-
-FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
-"""Packages that are known not to start threads when they are imported."""
+from metisfl_learner.process.early_imports import early_imports
 
 _FOR_TABLES = (
     "metisfl_learner.privacy.analyses",
@@ -43,8 +38,6 @@ _FOR_TABLES = (
     "metisfl_learner.tables.table",
 )
 """A learner imports these, and with them pandas and Pydantic, once it knows that the federation has a table."""
-
-_SETS_VARIABLES = re.compile(rb"environ(\[.*\] *=[^=]| *\|=|\.(setdefault|update)\()|(putenv|load_dotenv)\(")
 
 
 def main() -> int:
@@ -70,41 +63,10 @@ def main() -> int:
 
 def _preload(module: str, others: Iterable[str]) -> None:
     """Import the modules that all learners need, and the libraries of the entrypoint's module that are safe to fork."""
-    if module.partition(".")[0] in FORK_SAFE:
-        libraries = [module, *others]
-    else:
-        source = _source(module)
-        # Libraries read their environment variables when they are imported, which the module expects to happen later.
-        libraries = [] if _SETS_VARIABLES.search(source) else [*_imports(source), *others]
-    for name in ("metisfl_learner.__main__", *libraries):
-        if name.partition(".")[0] in FORK_SAFE:
-            # Ignore errors here. The learner will report them.
-            with suppress(Exception):
-                importlib.import_module(name)
-
-
-def _source(module: str) -> bytes:
-    """The code of a module, found without running it. Empty if it cannot be read."""
-    path, file = None, ""
-    for name in module.split("."):
-        spec = PathFinder.find_spec(name, path)
-        if spec is None:
-            return b""
-        path, file = spec.submodule_search_locations, spec.origin or ""
-    try:
-        return Path(file).read_bytes() if file.endswith(".py") else b""
-    except OSError:
-        return b""
-
-
-def _imports(source: bytes) -> Iterator[str]:
-    """Names of the modules that this code imports."""
-    with suppress(SyntaxError, ValueError):
-        for statement in ast.parse(source).body:
-            if isinstance(statement, ast.Import):
-                yield from (alias.name for alias in statement.names)
-            elif isinstance(statement, ast.ImportFrom) and statement.module and not statement.level:
-                yield statement.module
+    for name in ("metisfl_learner.__main__", *early_imports(module, others)):
+        # Ignore errors here. The learner will report them.
+        with suppress(Exception):
+            importlib.import_module(name)
 
 
 def _serve() -> dict[str, Any] | None:

@@ -1,0 +1,86 @@
+"""Which libraries the fork server may import for an entrypoint, found without running the user's code."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from importlib.machinery import PathFinder
+from importlib.util import resolve_name
+from pathlib import Path
+
+FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
+"""Packages that are known not to start threads when they are imported."""
+
+_NOT_THE_USERS = {*FORK_SAFE, "metisfl", *sys.stdlib_module_names}
+_INSTALLED = {"site-packages", "dist-packages"}
+_ENVIRONMENT = {"environ", "environb", "putenv", "unsetenv", "load_dotenv"}
+
+
+def early_imports(module: str, others: Iterable[str] = ()) -> list[str]:
+    """The modules of FORK_SAFE that `module` imports, and `others`.
+
+    Libraries read their environment variables when they are imported. The result is therefore empty if the user's code
+    may change a variable. Code of other installed packages, and code that `importlib` imports, is not examined.
+    """
+    if _package(module) in FORK_SAFE:
+        return [module, *others]
+    code = _users_code(module)
+    if any(map(_may_change_variables, code.values())):
+        return []
+    imported = _imports(code[module].body, "") if module in code else ()
+    return [*(name for name, _ in imported if _package(name) in FORK_SAFE), *others]
+
+
+def _package(module: str) -> str:
+    return module.partition(".")[0]
+
+
+def _users_code(module: str) -> dict[str, ast.Module]:
+    """The module, its parents, and whatever these import from its own package or from folders of the user."""
+    code, seen, waiting = {}, {""}, [module]
+    while waiting:
+        if (name := waiting.pop()) in seen or _package(name) in _NOT_THE_USERS:
+            continue
+        seen.add(name)
+        waiting.append(parent := name.rpartition(".")[0])
+        if (file := _file(name)) and (_package(name) == _package(module) or _INSTALLED.isdisjoint(file.parts)):
+            # The learner reports a module that cannot be read.
+            with suppress(OSError, SyntaxError, ValueError):
+                code[name] = ast.parse(file.read_bytes())
+                for source, members in _imports(ast.walk(code[name]), name if file.stem == "__init__" else parent):
+                    waiting += [source, *(f"{source}.{member}" for member in members)]
+    return code
+
+
+def _file(module: str) -> Path | None:
+    path, file = sys.path, ""
+    for name in module.split("."):
+        if (spec := PathFinder.find_spec(name, path)) is None:
+            return None
+        path, file = list(spec.submodule_search_locations or ()), spec.origin or ""
+    return Path(file) if file.endswith(".py") else None
+
+
+def _imports(nodes: Iterable[ast.AST], package: str) -> Iterator[tuple[str, list[str]]]:
+    """Each module that these statements of a module in `package` import, with the names that they take from it."""
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            yield from ((alias.name, []) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            with suppress(ImportError):
+                source = resolve_name("." * node.level + (node.module or ""), package)
+                yield source, [alias.name for alias in node.names]
+
+
+def _may_change_variables(code: ast.Module) -> bool:
+    """Whether it uses the environment for anything other than reading one variable."""
+    only_read = {
+        node.value
+        for node in ast.walk(code)
+        if (isinstance(node, ast.Subscript) and isinstance(node.ctx, ast.Load))
+        or (isinstance(node, ast.Attribute) and node.attr == "get")
+    }
+    names = (getattr(node, field, "") for node in set(ast.walk(code)) - only_read for field in ("id", "attr", "name"))
+    return any(name in _ENVIRONMENT for name in names)

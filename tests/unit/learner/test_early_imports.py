@@ -1,0 +1,66 @@
+"""Libraries are imported ahead of a learner's module only if the user's code leaves their variables alone."""
+
+import pytest
+
+from metisfl_learner.process.early_imports import early_imports
+
+SETS = "import os\nos.environ['A'] = '1'\n"
+
+
+@pytest.fixture
+def imported(tmp_path, monkeypatch):
+    def imported(source, others=()):
+        for name, text in {"study/main.py": f"{source}\nimport torch.nn, yaml\n", **dict(others)}.items():
+            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+            (tmp_path / name).write_text(text)
+        monkeypatch.syspath_prepend(tmp_path)
+        return early_imports("study.main", ["metisfl_learner.tables"])
+
+    return imported
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        SETS,
+        "import os\nos.environ[\n    'A'\n] += '1'",
+        "import os\ndel os.environ['A']",
+        "import os\nos.environ.pop('A')",
+        "import os\nos.environ.setdefault('A', '1')",
+        "import os\nos.environ |= {'A': '1'}",
+        "import os\nconfigure(os.environ)",
+        "import os\nos.putenv('A', '1')",
+        "from os import environ as variables",
+        "import dotenv\ndotenv.load_dotenv()",
+    ],
+)
+def test_nothing_is_imported_for_a_module_that_may_change_a_variable(imported, source):
+    assert imported(source) == []
+
+
+@pytest.mark.parametrize(
+    ("source", "others"),
+    [
+        ("", {"study/__init__.py": SETS}),
+        ("import prelude", {"prelude.py": SETS}),
+        ("from . import prelude", {"study/prelude.py": SETS}),
+        ("from .deep.prelude import *", {"study/deep/prelude.py": SETS}),
+        ("if True:\n    import kit", {"kit/__init__.py": "from .inner import x", "kit/inner.py": SETS}),
+    ],
+)
+def test_nothing_is_imported_if_another_module_of_the_user_changes_a_variable(imported, source, others):
+    assert imported(source, others) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import os\nprint(os.environ['A'], os.environ.get('B'), os.getenv('C'))",
+        "# os.environ['A'] = '1'",
+        "import cycle, broken, absent, pytest\nfrom ... import beyond",
+        "from cycle import unused",
+    ],
+)
+def test_safe_libraries_are_imported_otherwise(imported, source):
+    others = {"cycle.py": "import study.main", "broken.py": "def", "unused.py": SETS}
+    assert imported(source, others) == ["torch.nn", "metisfl_learner.tables"]
