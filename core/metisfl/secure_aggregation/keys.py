@@ -22,7 +22,7 @@ _NONCE_BYTES = 12
 def pair_mask_key(own: X25519PrivateKey, peer: bytes, session: str, one: int, other: int) -> bytes:
     """The key of the mask that two learners share. Both compute the same key."""
     low, high = sorted((one, other))
-    return _derive(_agree(own, peer), f"pair mask/{low}/{high}/{session}", MASK_KEY_BYTES)
+    return _derive(agree(own, peer), f"pair mask/{low}/{high}/{session}", MASK_KEY_BYTES)
 
 
 def own_mask_key(seed: bytes, session: str, position: int) -> bytes:
@@ -30,15 +30,16 @@ def own_mask_key(seed: bytes, session: str, position: int) -> bytes:
     return _derive(seed, f"own mask/{position}/{session}", MASK_KEY_BYTES)
 
 
-def encrypt(content: bytes, own: X25519PrivateKey, peer: bytes, session: str, sender: int, addressee: int) -> bytes:
-    key = _derive(_agree(own, peer), f"shares/{sender}/{addressee}/{session}")
+def encrypt(content: bytes, secret: bytes, session: str, sender: int, addressee: int) -> bytes:
+    """`secret`: from `agree`. Each direction has its own key."""
+    key = _derive(secret, f"shares/{sender}/{addressee}/{session}")
     nonce = secrets.token_bytes(_NONCE_BYTES)
     return nonce + AESGCM(key).encrypt(nonce, content, None)
 
 
-def decrypt(message: bytes, own: X25519PrivateKey, peer: bytes, session: str, sender: int, addressee: int) -> bytes:
+def decrypt(message: bytes, secret: bytes, session: str, sender: int, addressee: int) -> bytes:
     """Raises SecureAggregationError unless the message was encrypted for these two learners in this session."""
-    key = _derive(_agree(own, peer), f"shares/{sender}/{addressee}/{session}")
+    key = _derive(secret, f"shares/{sender}/{addressee}/{session}")
     try:
         return AESGCM(key).decrypt(message[:_NONCE_BYTES], message[_NONCE_BYTES:], None)
     except (InvalidTag, ValueError):
@@ -56,7 +57,8 @@ def digest(seed: bytes) -> bytes:
     return hashed.finalize()
 
 
-def _agree(own: X25519PrivateKey, peer: bytes) -> bytes:
+def agree(own: X25519PrivateKey, peer: bytes) -> bytes:
+    """The secret that two learners have in common. Raises SecureAggregationError."""
     try:
         return own.exchange(X25519PublicKey.from_public_bytes(peer))
     except ValueError:

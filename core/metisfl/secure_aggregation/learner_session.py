@@ -41,6 +41,8 @@ class LearnerSession:
         self.announcement = announcement if identities is None else identities.sign_keys(announcement)
         self._roster: Roster | None = None
         self._position = -1
+        self._agreed: dict[int, bytes] | None = None
+        """From `share` until `accept`: for each neighbour, the secret that protects the shares in both directions."""
         self._masks: list[Mask] | None = None
         self._held: dict[int, tuple[bytes, bytes]] = {}
         """Shares of neighbours and its own: of the seed, and of the mask key."""
@@ -64,21 +66,16 @@ class LearnerSession:
         of_key = shamir.split(self._mask_key.private_bytes_raw(), graph.threshold, holders)
         pairs = {h: (_to_bytes(of_seed[h]), _to_bytes(of_key[h])) for h in holders}
         self._held[position] = pairs.pop(position)
+        self._agreed = {peer: keys.agree(self._encryption_key, roster.members[peer].encryption_key) for peer in pairs}
+        self._encryption_key = None
         return {
-            holder: keys.encrypt(
-                b"".join(pair),
-                self._encryption_key,
-                roster.members[holder].encryption_key,
-                roster.session,
-                position,
-                holder,
-            )
+            holder: keys.encrypt(b"".join(pair), self._agreed[holder], roster.session, position, holder)
             for holder, pair in pairs.items()
         }
 
     def accept(self, messages: Mapping[int, bytes]) -> None:
         """Take what the neighbours have shared, by their positions. Who is missing here has left the session."""
-        if self._roster is None or self._encryption_key is None or self._mask_key is None or self._masks is not None:
+        if self._roster is None or self._agreed is None or self._mask_key is None or self._masks is not None:
             raise SecureAggregationError("shares are accepted once, after this learner has shared its own")
         roster, position = self._roster, self._position
         strangers = set(messages) - set(roster.graph.neighbours(position))
@@ -90,16 +87,15 @@ class LearnerSession:
             )
         held, masks = {}, [Mask(keys.own_mask_key(self._seed, roster.session, position))]
         for peer, message in sorted(messages.items()):
-            member = roster.members[peer]
-            content = keys.decrypt(message, self._encryption_key, member.encryption_key, roster.session, peer, position)
+            content = keys.decrypt(message, self._agreed[peer], roster.session, peer, position)
             if len(content) != 2 * shamir.SHARE_BYTES:
                 raise SecureAggregationError(f"the shares from position {peer} have {len(content)} bytes")
             held[peer] = content[: shamir.SHARE_BYTES], content[shamir.SHARE_BYTES :]
-            key = keys.pair_mask_key(self._mask_key, member.mask_key, roster.session, position, peer)
+            key = keys.pair_mask_key(self._mask_key, roster.members[peer].mask_key, roster.session, position, peer)
             masks.append(Mask(key, negative=peer < position))
         self._held.update(held)
         self._masks = masks
-        self._encryption_key = self._mask_key = None
+        self._agreed = self._mask_key = None
         self._seed = b""
 
     def mask(self, values: NDArray[np.uint32], threads: int = 1, told: Told = _NOTHING, packed: bool = False) -> None:
