@@ -32,7 +32,7 @@ class Course:
         self._name, self._min_sites = entry.name, min_sites
         with _explained("the constructor"):
             self._analysis = build_analysis(entry, table, masked=masked, study=study)
-        # Kept for its cache. Otherwise, each step of trees would go through the whole forest again.
+        # Kept for its cache, which the steps of an analysis share.
         self._no_rows = Rows.empty(self._analysis.columns)
 
     def first(self, results: Mapping[str, AnalysisResult] | None = None) -> Step:

@@ -69,11 +69,14 @@ class Descent:
 
     def scores(self, forest: Forest) -> Floats:
         """After all trees."""
-        self._move(forest, len(forest), 0)
+        if len(self._positions):
+            self._move(forest, len(forest), 0)
         return self._scores
 
     def histograms(self, forest: Forest, level: int, nodes: NDArray[np.intp], loss: Loss, targets: Floats) -> Counts:
         """Rows, gradients and Hessians in these open nodes of the last tree: shape (3, nodes, features, bins)."""
+        if not len(self._positions):  # In each step, the controller asks for the answer of a site without rows.
+            return np.zeros((3, len(nodes), len(self._bins), self._width), np.int64)
         self._move(forest, len(forest) - 1, level)
         if self._packed is None:
             self._packed = loss.packed(self._scores, targets)
