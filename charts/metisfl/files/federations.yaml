@@ -2528,7 +2528,7 @@ spec:
                       Models are written to a folder in it that is named after the federation. Put credentials in the Secret,
                       not in the URL. The line to the store must carry at least 64 KiB/s.'
                     maxLength: 1024
-                    pattern: ^((s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]{0,1000}|abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]{0,700})?)$
+                    pattern: ^((s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]*|abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]*)?)$
                     type: string
                   versions:
                     enum:

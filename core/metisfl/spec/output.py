@@ -10,9 +10,9 @@ from pydantic import StringConstraints
 from metisfl.spec.fields import ObjectName, SpecModel
 
 # URLs with an @ would contain credentials, which would not be used, and which everyone who can read the object would
-# see.
-_BUCKET = r"(s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]{0,1000}"
-_LAKE = r"abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]{0,700})?"
+# see. The patterns leave the length to `max_length`, because a counted repetition takes long to compile at each start.
+_BUCKET = r"(s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]*"
+_LAKE = r"abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]*)?"
 
 OutputUrl = Annotated[str, StringConstraints(pattern=rf"^({_BUCKET}|{_LAKE})$", max_length=1024)]
 
