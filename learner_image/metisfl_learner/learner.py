@@ -168,6 +168,12 @@ class LearnerContext:
 
         A large table is read in up to four threads, and in no more than parameter `threads`, or else OMP_NUM_THREADS.
 
+        Unless parameter `table.evaluateOn` is set, the source decides which rows an evaluator uses. With `fold`, it
+        uses that fold. It uses all rows if its group's parameters name a path that no training group has, and the
+        held-out rows if it reads the same file as a training group. In the remaining cases, it warns with
+        `EvaluatorRows`: it uses all rows of a path that its site sets with `metisfl join -p`, and the held-out rows of
+        any other source, such as a DataFrame.
+
         Raises ValueError with row and column if the table does not match the declaration.
         """
         limit_threads(self.threads if "threads" in self.parameters else None)
@@ -265,7 +271,12 @@ class Progress:
 
 @dataclass(frozen=True)
 class TrainingTask:
-    """A training task with the settings of `spec.training`."""
+    """A training task with the settings of `spec.training`.
+
+    With differential privacy for persons, `batches` yields the rows of the sampled persons, and `privacy.noisy_mean`
+    takes their gradients in that order. If you clip them yourself, `privacy.units(batch)` returns the rows of each
+    person. A loop that does not ask for them sends no update.
+    """
 
     round: int
     epochs: int

@@ -9,6 +9,12 @@ For example:
 Adapters leave out labels that the loss ignores, and negative class indices. Class and sample weights do not apply, but
 Keras leaves out targets with a weight of 0. scikit-learn has no `perplexity`. Scores in the same bin count as ties in
 `auc`, so it is inexact while a model gives all examples nearly the same score.
+
+If an adapter asks for the model's outputs, return boolean decisions such as `logits > 0` for a single output or several
+labels. `auc` needs a logit for each class, so for a single logit `z`, return the two columns 0 and `z`.
+
+With private metrics, your own `evaluate` must add the held-out examples to `PooledMetrics(["predictions"])` without
+changing their order, and return its sums.
 """
 
 from __future__ import annotations

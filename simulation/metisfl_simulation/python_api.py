@@ -80,6 +80,12 @@ def simulate(
 
     `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
     2, sigma: 1}`, from which each client draws its own value once.
+
+    If there are more clients than `maxConnected`, each gives up its place after one training task.
+
+    With masks, `minContributors` applies, and with a codec each upload counts as 16 bits for each parameter. Unlike in
+    a run, updates are neither rounded nor limited to `clippingRange`. If a round with shared noise needs another
+    attempt, only the clients that are asked again spend their budget again. In a real run, all participants do.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

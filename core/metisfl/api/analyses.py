@@ -19,18 +19,25 @@ class ProblemReason(StrEnum):
     """Why a result is incomplete, or must be read with care."""
 
     ROWS_LEFT_OUT = "RowsLeftOut"
+    """Some rows lack a value that is needed, and were left out."""
     SITES_LEFT_OUT = "SitesLeftOut"
-    """Some sites have no row that the analysis can use, for example because they never record one of its columns."""
+    """Some sites have no row that the analysis can use, for example because they never record one of its columns. The
+    message names the columns that a site lacks. It also names the site, except with masks or after a restart of the
+    controller."""
     TOO_FEW_ROWS = "TooFewRows"
-    """Fewer than minCount rows, than three for each term, or for trees than twice minCount. There is no model."""
+    """There is no model, because there are fewer than minCount rows, or fewer than three rows for each term. Trees need
+    twice minCount rows, and also have this problem if they find no split."""
     TOO_FEW_EVENTS = "TooFewEvents"
-    """Fewer than ten events for each term, which leaves the result complete. Or fewer than minCount events or, for
-    Binomial, non-events: in all, in a curve, or for a value of a model's only column, where this holds for each Glm of
-    0 and 1. There is then no model, or no curve and no test."""
+    """With fewer than ten events for each term, the result is still complete. With fewer than minCount events, there is
+    no model, or no curve and no test. For Binomial, the same limit applies to non-events. It applies to all rows
+    together, and to each curve. If a model has only one column, it also applies to each value of that column, and then
+    covers every Glm whose outcome is 0 or 1."""
     SMALL_GROUP = "SmallGroup"
-    """A value has fewer than minCount rows: no model, hidden cells, or no curve and no test."""
+    """A value has fewer than minCount rows. A regression then has no model, a table hides cells, and KaplanMeier
+    withholds the curve and the tests."""
     FEW_ROWS_DOMINATE = "FewRowsDominate"
-    """Fewer than minCount rows make up a number, or a combination of a model's columns: no mean, or no model."""
+    """Fewer than minCount rows make up a number, or a combination of a model's columns. The mean or the model is
+    withheld."""
     FEW_SITES = "FewSites"
     """Under masks, fewer than minContributors sites have a group, a value, or a combination of a model's columns."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
@@ -38,17 +45,19 @@ class ProblemReason(StrEnum):
     COLLINEAR = "Collinear"
     """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. There is no
     model if a reference has no rows. If a category loses only some values in this way, the terms that cannot be told
-    apart from these have no estimate either."""
+    apart from these have no estimate either. A collinear value is therefore never merged into the reference."""
     SEPARATION = "Separation"
     """A term predicts some outcomes perfectly, and has no estimate."""
     NO_CONVERGENCE = "NoConvergence"
-    """No maximum after 50 iterations, and so no model."""
+    """The fit has found no maximum after 50 iterations, so there is no model."""
     OVERDISPERSION = "Overdispersion"
-    """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom."""
+    """Pearson's χ² of a Poisson model is above 1.5 for each degree of freedom. The result is still complete."""
     COARSE_TIMES = "CoarseTimes"
     """Rounding to multiples of timeStep makes many times equal."""
     COARSE_BINS = "CoarseBins"
-    """The values of a column lie on such different scales that the bins of trees or quartiles merge many of them."""
+    """The values of a column lie on such different scales that the bins of trees or quartiles merge many of them. This
+    happens if sites use two different units, or with values such as viral loads, whose lower quartile is small compared
+    with the rounding."""
     COUNTS_WITHHELD = "CountsWithheld"
     """The model is complete, but lacks the rows and events of some categories' values, or its sum of events."""
     SITES_CONFOUND = "SitesConfound"
@@ -77,7 +86,9 @@ class ProblemReason(StrEnum):
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
+    """Some learners were missing when the analyses began, so the result lacks their rows."""
     ROWS_REPEATED = "RowsRepeated"
+    """Several learners read the same path, so its rows may count several times."""
 
 
 class Problem(_Document):

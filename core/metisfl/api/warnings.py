@@ -58,7 +58,12 @@ class WarningReason(StrEnum):
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
-    """The controller cannot know what learners' rows have already cost, so the true ε may exceed the reported one."""
+    """The controller cannot know what learners' rows have already cost, so the true ε may exceed the reported one.
+    There are four causes. (1) The run began from an archive, a kept volume, or a model that another federation has
+    trained. (2) Rows have moved between learners, or several learners name the same dataset in their policies
+    (DatasetShared). (3) A learner has lost the record of a cost that the controller does not know (BudgetRecordLost),
+    such as that of private metrics or of a training that it has not reported. (4) A learner that joined late may be an
+    earlier one under a new name, which has not reported its last training or has already evaluated the same version."""
     STATE_NOT_STORED = "StateNotStored"
     """A custom rule changes a class attribute or a global variable, which a restart of the controller loses."""
     CHANGE_IGNORED = "ChangeIgnored"
@@ -109,8 +114,9 @@ class WarningReason(StrEnum):
     UPDATES_WEIGHED_AGAIN = "UpdatesWeighedAgain"
     """Secure aggregation: learners reported more examples than their train_examples, so updates were sent again."""
     ROUND_REPEATED = "RoundRepeated"
-    """Secure aggregation: the sum of a round could not be opened or did not fit 16 bits, so its learners trained
-    again."""
+    """Secure aggregation: the sum of a round could not be opened or did not fit 16 bits, so its learners trained again.
+    Check values reveal a sum that does not fit. This can happen if a tensor changes 16 times as much as in the previous
+    round. Later rounds leave more room."""
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
     """Scaffold: a learner lost its control variate or changed its weight, so all variates restarted at zero."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
@@ -137,7 +143,8 @@ class WarningReason(StrEnum):
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing."""
     COLUMN_CONSTANT = "ColumnConstant"
-    """A column has one value in all rows of a site, which may be a code for a value that it does not measure."""
+    """A column has one value in all rows of a site, which may be a code for a value that it does not measure. The
+    warning never includes that value."""
     VALUES_TAKEN_AS_MISSING = "ValuesTakenAsMissing"
     """A marker of missing values for all columns of a table, such as 0, is also a possible value of some."""
     VALUES_BEYOND_BOUNDS = "ValuesBeyondBounds"
@@ -157,7 +164,9 @@ class WarningReason(StrEnum):
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
     """A site's persons were not counted, so a number in the statistics or a confusion matrix can rest on fewer than
-    minCount persons."""
+    minCount persons. This happens with a site of release 0.3.0, and for confusion matrices in a study without exact
+    statistics. Evaluators and learners that join late are not counted either, and warn if their own persons would need
+    a higher limit."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner's state directory was lost or restored from a backup, and the controller's record cannot replace all of
     it. The reported ε is then a lower bound."""
@@ -169,7 +178,9 @@ class WarningReason(StrEnum):
     """A site does not send metrics of fewer examples than its policy's minExamples, or private metrics that its
     policy or the budget does not allow."""
     CALIBRATION_MERGED = "CalibrationMerged"
-    """A site has merged bins for table.minCount, so calibration is only an upper bound: calibration_at_most."""
+    """A site has merged bins for table.minCount, so calibration is only an upper bound: calibration_at_most. The bound
+    is the mean of the sites' own errors, with 0.01 added for each site that did not warn. A policy that lists
+    calibration allows both names."""
     STEPS_NOT_OBSERVED = "StepsNotObserved"
     """A site's policy limits the rows of a training, and the learner's loop does not show which ones its steps use."""
     STEPS_AVERAGED = "StepsAveraged"

@@ -39,6 +39,9 @@ class NumpyLearner(Learner):
     `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
     need `predict(weights, inputs)`, which returns values, boolean decisions, or a logit for each class.
 
+    With differential privacy, `gradient` gets read-only weights, and the learner is refused if the gradient of a batch
+    is not the mean of its examples' gradients.
+
     Raises ValueError when inputs and targets differ in length or there is nothing to train on.
     """
 

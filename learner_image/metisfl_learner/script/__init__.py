@@ -56,6 +56,14 @@ def rounds(
     If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
     `metisfl run --resume` runs that code again. In a pod that is removed, it has at most 30 seconds.
 
+    Put several networks, such as those of a GAN, into one `nn.ModuleDict`. A moving average (EMA) of the weights stays
+    at the site, unless you add it to that dictionary and pass `send="all"`.
+
+    When the federation ends, also by `targetMetric` or `plateau`, a script has 30 minutes to finish its round
+    (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
+
+    Without a published model, the script exits with status 1, and the code after its loop does not run.
+
     Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
     ends without a published model.
     """
@@ -81,6 +89,9 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
     `training.steps`, Lightning then begins a new epoch, and a Trainer may draw other random numbers for its data.
     `ScriptRestarted` warns of that, and of a loader's persistent workers. Only Lightning keeps the `state_dict()` of
     your callbacks.
+
+    For a policy's `minBatchSize`, the batch size is read from the trainer's loader, unless that has a custom batch
+    sampler.
 
     Raises ValueError for what would ignore or replace the global model, such as DeepSpeed and `load_best_model_at_end`,
     and for data sets without a length.

@@ -45,6 +45,9 @@ class FlowerLearner(Learner):
 
     The constructor lets the client evaluate the model, to learn how many held-out examples it has. Raises ValueError if
     there is no model.
+
+    With overlap, keep the client's state in `context.state`, because its attributes are not restored after a discarded
+    training.
     """
 
     framework = "flower"

@@ -55,6 +55,8 @@ class LightningLearner(ModuleLearner):
     attributes do not survive a restart. EarlyStopping, callbacks for gradual unfreezing and weight averaging, and
     options that choose devices or shorten a round are refused.
 
+    prepare_data(), setup() and configure_model() run once, when the learner starts, and teardown() does not run.
+
     Raises TypeError for other modules and unusable data, and ValueError for options that a learner cannot use.
     """
 

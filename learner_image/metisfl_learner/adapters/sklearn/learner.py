@@ -83,6 +83,13 @@ class SklearnLearner(Learner):
     estimators, classifiers without `classes`, `class_weight="balanced"`, and pipeline steps that are fitted to
     examples, even if that was done beforehand.
 
+    Estimators such as SGDClassifier normally take a step for each row. Under a policy's `minBatchSize`, they take the
+    mean of these steps for each batch, and train much more slowly. With an estimator from another package, the learner
+    can only count the rows of a step if the estimator has a `batch_size`.
+
+    For the metric `c_index`, a regressor must predict the survival time, and accept both columns of `y`, so you cannot
+    use SGDRegressor.
+
     Raises ValueError for other estimators, and for data that cannot be trained on.
     """
 

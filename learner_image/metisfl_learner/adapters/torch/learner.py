@@ -98,6 +98,9 @@ class TorchLearner(ModuleLearner):
     Special cases:
 
     - With `training.steps`, a DataLoader that does not shuffle continues where the last task stopped.
+    - If your examples cannot be stacked, such as scans of different sizes, set `training.batchSize` to 1.
+    - `loss` can be your own function that calls one of PyTorch's cross-entropy losses, for example after reshaping its
+      arguments. If you use any other loss that is not a mean over examples, override `loss_terms`.
     - With BatchNorm, a last batch of one example is left out.
     - A scheduler assumes that all earlier rounds were as long as the current one. With `training.steps`, each round
       counts as one epoch.

@@ -43,6 +43,11 @@ class TransformersLearner(TorchLearner):
       `micro_batch_size=32`, and `send="trainable"`: of a model with LoRA, only the adapters travel.
 
     The loss is the one that the model returns. Raises ValueError for a data set without examples.
+
+    With the double quantisation of bitsandbytes, a site with another base or another kind of device may be refused. To
+    avoid that, quantise the base once, save it with `save_pretrained`, and load that folder at every site.
+
+    To train like the `Trainer`, add `max_grad_norm=1.0`, a `scheduler` and `scheduler_interval="step"`.
     """
 
     framework = "transformers"
