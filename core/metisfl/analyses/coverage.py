@@ -21,6 +21,10 @@ class Coverage:
     lacking: list[str]
     """The columns that it reads, and in which some contributor has no value."""
 
+    constant: list[str]
+    """Of a user's analysis with masks: the columns that have one value at some site. The census cannot tell whether
+    other sites have that value too. Built-in analyses count the sites behind each value themselves."""
+
     def added_to(self, result: AnalysisResult, left_out: Sequence[str] = ()) -> AnalysisResult:
         """`left_out`: the names of the sites without usable rows. Masks hide them."""
         problems = list(result.problems)
@@ -30,4 +34,11 @@ class Coverage:
             if self.lacking:
                 message += f"; at some sites, {listed(self.lacking, 'or')} is missing in all rows"
             problems.insert(0, Problem(reason=ProblemReason.SITES_LEFT_OUT, message=message, terms=self.lacking))
+        if self.constant:
+            message = (
+                f"some sites have only one value of {listed(self.constant, 'or')}; if few other sites have that value, "
+                "sums for each value reveal these sites' own sums despite their masks; review the result before you "
+                "pass it on"
+            )
+            problems.append(Problem(reason=ProblemReason.DISCLOSURE_NOT_CHECKED, message=message, terms=self.constant))
         return result.model_copy(update={"sites": self.sites, "problems": problems})

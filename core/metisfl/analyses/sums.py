@@ -195,9 +195,10 @@ class CensusOf:
         flags, sites = self._flags(total), self.has_rows(total, entry)
         lacking = [name for name in entry.reads(self._table) if flags[entry.where, name].has_values < contributors]
         # A site without complete or selected rows reports no value in any column, which tells nothing about the cause.
-        return Coverage(
-            contributors, sites, [] if self._table.has_complete_rows or entry.where or self._criteria[None] else lacking
-        )
+        if self._table.has_complete_rows or entry.where or self._criteria[None]:
+            lacking = []
+        constant = [name for name in entry.reads(self._table) if flags[entry.where, name].only_value.any()]
+        return Coverage(contributors, sites, lacking, constant if entry.entrypoint else [])
 
     def _flags(self, total: Summands) -> dict[tuple[str | None, str], _Flags]:
         counts = iter(total.counts[len(self._names) :].tolist())

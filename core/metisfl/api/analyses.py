@@ -41,7 +41,8 @@ class ProblemReason(StrEnum):
     FEW_SITES = "FewSites"
     """Under masks, fewer than minContributors sites have a group, a value, or a combination of a model's columns."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
-    """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply."""
+    """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply.
+    A Custom analysis with masks has this problem if a column has only one value at some site."""
     COLLINEAR = "Collinear"
     """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. There is no
     model if a reference has no rows. If a category loses only some values in this way, the terms that cannot be told

@@ -302,6 +302,17 @@ async def test_masks_are_not_undone_by_columns_that_single_out_sites(tmp_path, o
     assert len(opened) == 1
 
 
+@pytest.mark.parametrize("values", [[1, 2, 3], [0, None, None]])
+async def test_a_custom_result_names_a_column_that_may_single_out_sites(tmp_path, values):
+    tables = [frame(site) if value is None else frame(site).assign(dose=value) for site, value in enumerate(values)]
+    async with federation_of(tmp_path, 3, study(spread("dose"), spread("age"), **MASKS)) as (start, api):
+        await asyncio.gather(*(start(number, table) for number, table in enumerate(tables)))
+        results = await get(api, "analyses")
+    (problem,) = results["dose"]["problems"]
+    assert (problem["reason"], problem["terms"]) == ("DisclosureNotChecked", ["dose"])
+    assert results["age"]["problems"] == []
+
+
 @pytest.mark.parametrize("first_site", ["objects", "consents", "is earlier"])
 async def test_a_group_of_one_site_is_only_shown_with_its_consent_or_a_warning(tmp_path, monkeypatch, first_site):
     if first_site == "is earlier":
