@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Set
+from functools import lru_cache
 from typing import Any, TypeVar, cast
 
 from metisfl.wire.input_names import NameList
@@ -65,9 +66,13 @@ class _View:
 
 def _inherited(learner: Learner, name: str) -> Any:
     """The member as the nearest base class of this package defines it. Methods are bound to `learner`."""
-    bases = (vars(base) for base in type(learner).__mro__ if base.__module__.startswith("metisfl_learner."))
-    member = next(members[name] for members in bases if name in members)
+    member = vars(_defining_base(type(learner).__mro__, name))[name]
     return member.__get__(learner) if inspect.isfunction(member) else member
+
+
+@lru_cache
+def _defining_base(bases: tuple[type, ...], name: str) -> type:
+    return next(base for base in bases if base.__module__.startswith("metisfl_learner.") and name in vars(base))
 
 
 def _is_mapping(name: str, value: Any) -> bool:

@@ -53,6 +53,7 @@ class GlobalGenerator(NamedTuple):
 
     seed: Callable[[int], object]
     get_state: Callable[[], Any]
+    """Equal states compare as equal."""
     set_state: Callable[[Any], object]
 
 
@@ -170,7 +171,9 @@ def _dictionary(kind: Any, value: Any) -> Saved:
         for key, each in before.items():
             kind.__setitem__(value, key, each)
 
-    return Saved([*_entries(before), (".default_factory", getattr(value, "default_factory", None))], restore)
+    parts = [*_entries(before), (".default_factory", getattr(value, "default_factory", None))]
+    # Each module of PyTorch has a dozen empty ones.
+    return Saved(parts, restore if before else partial(kind.clear, value))
 
 
 def _collection(kind: Any, add: Callable[[Any, Any], object], value: Any) -> Saved:
@@ -215,6 +218,10 @@ def _by_its_state(generator: Any) -> Saved:
     return Saved((), lambda: generator.__setstate__(pickle.loads(before)), before.hex())
 
 
+def _numpy_state() -> bytes:
+    return pickle.dumps(np.random.get_state())
+
+
 SAVERS: dict[type, Callable[[Any], Saved | None]] = {
     object: lambda _: Saved(),
     **{kind: partial(_dictionary, kind) for kind in (dict, OrderedDict, defaultdict)},
@@ -242,6 +249,6 @@ types of their frameworks."""
 
 GLOBAL_GENERATORS = [
     GlobalGenerator(random.seed, random.getstate, random.setstate),
-    GlobalGenerator(np.random.seed, np.random.get_state, np.random.set_state),
+    GlobalGenerator(np.random.seed, _numpy_state, lambda state: np.random.set_state(pickle.loads(state))),
 ]
 """Adapters add those of their frameworks."""

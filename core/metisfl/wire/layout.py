@@ -118,11 +118,8 @@ class Layout:
         unknown = set(frozen) - set(arrays)
         if unknown:
             raise LayoutError(f"not trainable, but not in the model: {sorted(unknown)}")
-        return cls(
-            tuple(
-                TensorSpec(name, _name_of(np.asarray(array).dtype), tuple(np.shape(array)), name not in frozen)
-                for name, array in arrays.items()
-            )
+        return _layout_of(
+            tuple((name, np.asarray(a).dtype, tuple(np.shape(a)), name not in frozen) for name, a in arrays.items())
         )
 
     @cached_property
@@ -255,6 +252,12 @@ class Layout:
                 for t in message.tensors
             )
         )
+
+
+@lru_cache(maxsize=4)
+def _layout_of(tensors: tuple[tuple[str, np.dtype[Any], tuple[int, ...], bool], ...]) -> Layout:
+    """A simulation describes the same model for each task. One instance computes its properties only once."""
+    return Layout(tuple(TensorSpec(name, _name_of(dtype), shape, flag) for name, dtype, shape, flag in tensors))
 
 
 def aligned_zeros(nbytes: int) -> Buffer:

@@ -6,7 +6,6 @@ same result each time, and if that result can be restored. All three are checked
 
 from __future__ import annotations
 
-import pickle
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -19,7 +18,7 @@ from metisfl.entrypoints import explain
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.members import documented
-from metisfl_learner.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
+from metisfl_learner.snapshots import GLOBAL_GENERATORS, Snapshot, SnapshotError, digest
 
 _OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
@@ -55,9 +54,8 @@ class KeptLearner:
         values, states = _without_weights(learner_class, new_context())
         self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
         # The two constructors began with different states, so equal ones show that they seed the generator.
-        self._states = [(each, each.get_state()) for each in GLOBAL_GENERATORS]
-        self._seeded = [pickle.dumps(state) in states for _, state in self._states]
-        self._unseeded: list[tuple[GlobalGenerator, bytes]] = []
+        self._seeded = {each: state for each in GLOBAL_GENERATORS if (state := each.get_state()) in states}
+        self._unseeded = [each for each in GLOBAL_GENERATORS if each not in self._seeded]
         if differing := [path for path, value in values.items() if self._snapshot.values.get(path) != value]:
             raise NotKeptError(f"{differing[0]} differs between new instances; seed it, or set it in load_client()")
 
@@ -69,28 +67,29 @@ class KeptLearner:
         except Exception as error:
             raise NotKeptError(f"it cannot be reset after a task: {error}") from error
         vars(self._context).update({name: getattr(client, name) for name in (*_OF_CLIENT, "logger")})
-        self._unseeded.clear()
-        for (generator, state), is_seeded in zip(self._states, self._seeded, strict=True):
-            if is_seeded:
-                generator.set_state(state)
-            else:
-                generator.seed(client.partition.index)
-                self._unseeded.append((generator, pickle.dumps(generator.get_state())))
+        for generator, state in self._seeded.items():
+            generator.set_state(state)
+        for generator in self._unseeded:
+            generator.seed(client.partition.index)
         return self._learner, self._context
 
     def begin_round(self, round: int) -> None:
         """Call it after `load_client`. Generators that the learner has not touched must not repeat in each round."""
         seed = int(np.random.SeedSequence([round, self._context.partition.index]).generate_state(1)[0])
-        for generator, state in self._unseeded:
-            if pickle.dumps(generator.get_state()) == state:
+        for generator in self._unseeded:
+            state = generator.get_state()
+            generator.seed(self._context.partition.index)
+            if generator.get_state() == state:
                 generator.seed(seed)
+            else:
+                generator.set_state(state)
 
 
-def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[bytes]]:
+def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[object]]:
     """The values in a new instance, and the states of the global generators. Weights that the federation replaces may
     be random."""
     learner, _, snapshot = _construct(learner_class, context, seed=0)
-    states, weights = [pickle.dumps(each.get_state()) for each in GLOBAL_GENERATORS], set[str]()
+    states, weights = [each.get_state() for each in GLOBAL_GENERATORS], set[str]()
     with suppress(Exception):  # They may be made in load_client().
         weights.update(
             map(digest, (*learner.initial_weights().values(), *documented(learner).frozen_weights().values()))

@@ -318,7 +318,7 @@ def batch_size(batch: Any) -> int:
     """How many examples a batch has: the length of its first tensor, and of the targets in a tuple. 0 if it has another
     form."""
     if isinstance(batch, Tensor):
-        return len(batch) if batch.ndim else 0
+        return batch.size(0) if batch.ndim else 0
     if isinstance(batch, Mapping):
         return next((size for value in batch.values() if (size := batch_size(value))), 0)
     if isinstance(batch, tuple | list):
@@ -336,8 +336,7 @@ def tensors_in(batch: Any) -> Iterator[Tensor]:
 
 def parts_of(batch: Any, size: int | None) -> list[Any]:
     """A batch in parts of at most `size` examples; None: as it is."""
-    total = batch_size(batch)
-    if size is None or total <= size:
+    if size is None or (total := batch_size(batch)) <= size:
         return [batch]
     return [_rows(batch, slice(start, start + size)) for start in range(0, total, size)]
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
+from metisfl_learner.adapters.torch.classification import ClassificationCall
 from metisfl_learner.pending_warnings import Warn
 
 _CHOOSE = (
@@ -28,7 +29,7 @@ class DefaultLoss:
         self._warn = warn
         self._classes_last: bool | None = None
 
-    def __call__(self, scores: Any, targets: Any) -> Tensor:
+    def __call__(self, scores: Any, targets: Any) -> ClassificationCall:
         if targets is None:
             raise ValueError("the data have no targets; in a dictionary, their name is labels")
         if not isinstance(scores, Tensor):
@@ -47,7 +48,8 @@ class DefaultLoss:
                 "the targets are neither class indices nor float probabilities that add up to 1, which the default "
                 f"loss, cross-entropy, needs. {_CHOOSE}"
             )
-        return nn.functional.cross_entropy(scores, targets)
+        function = nn.functional.cross_entropy
+        return ClassificationCall(function, scores, targets, {}, function(scores, targets))
 
     def _has_classes_last(self, scores: Tensor, labels: Tensor) -> bool:
         """A batch that happens to have as many tokens as classes is treated like the batches before it."""

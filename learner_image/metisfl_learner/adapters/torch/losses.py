@@ -93,8 +93,9 @@ class BatchLoss:
         if function is None:
             if (own := _output(outputs, "loss")) is not None:
                 return Loss(own, from_model=True)
-            function, outputs = self._default, scores_of(outputs)
-        elif not self._shapes_fit:
+            call = self._default(scores_of(outputs), targets)
+            return Loss(call.result, call)
+        if not self._shapes_fit:
             refuse_broadcasting(function, outputs, targets)
             self._shapes_fit = True
         with ClassificationCalls() as calls:

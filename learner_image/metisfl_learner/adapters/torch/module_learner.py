@@ -91,7 +91,7 @@ class ModuleLearner(Learner):
         return labels_of(self._train.dataset)
 
     def frozen_weights(self) -> Weights:
-        return self._tensor_names.sent(state.views_of(self.model, self._roles.frozen))
+        return self._tensor_names.sent(state.views_of(self.model, self._roles.frozen)) if self._roles.frozen else {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
         if scales := quantized.scale_names(self.model, self._roles.personal):
@@ -158,6 +158,8 @@ class ModuleLearner(Learner):
 
     def _terms(self, parameters: Iterable[nn.Parameter], task: TrainingTask) -> Iterator[GradientTerm]:
         """What the task adds to the gradients of these parameters. Personal ones have no global value to stay near."""
+        if not task.proximal_mu and task.correction is None:
+            return
         chosen = {id(parameter) for parameter in parameters}
         in_state = parameters_in_state(self.model)
         first_names = {id(in_state[name]): name for name in reversed(self._roles.sent) if name in in_state}

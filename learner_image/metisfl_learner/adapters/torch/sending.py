@@ -76,6 +76,8 @@ def trains_in_earlier_release(module: nn.Module) -> bool:
 
 def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:
     """Those that training must not change: frozen ones, and parameters outside of the state that need no gradient."""
+    if not found.frozen and all(parameter.requires_grad for parameter in module.parameters()):
+        return {}
     state, parameters = module.state_dict(keep_vars=True), parameters_in_state(module)
     scales = set(scale_names(module, found.frozen))
     frozen = {name: parameters.get(name, state[name]) for name in found.frozen if name not in scales}

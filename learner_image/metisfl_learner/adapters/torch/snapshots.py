@@ -59,7 +59,7 @@ SAVERS.update(
 GLOBAL_GENERATORS.append(
     GlobalGenerator(
         torch.default_generator.manual_seed,
-        lambda: torch.get_rng_state().numpy(),
-        lambda state: torch.set_rng_state(torch.from_numpy(state)),
+        lambda: torch.get_rng_state().numpy().tobytes(),
+        lambda state: torch.set_rng_state(torch.frombuffer(bytearray(state), dtype=torch.uint8)),
     )
 )

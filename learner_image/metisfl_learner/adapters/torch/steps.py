@@ -63,7 +63,7 @@ class Steps:
         weight: Any = 0
         for index, loss in enumerate(losses):
             value: Tensor = loss.value
-            weight = weight + loss.weight
+            weight = weight + loss.weight if index else loss.weight
             if index:
                 share = loss.weight / (weight + (weight == 0))  # 0 while all labels were ignored
                 self._scale_gradients(1 - share)
