@@ -37,6 +37,11 @@ class Learners(ABC):
     introduction: jobs.Introduction
     ahead: int
 
+    @property
+    def together(self) -> int:
+        """A factor for `ahead`, while tasks are so short that a worker gets several at once."""
+        return 1
+
     @abstractmethod
     async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
         """Find the sizes of these clients' data. `soon`: others that may be measured on the same occasion."""
@@ -83,6 +88,10 @@ class RealLearners(Learners):
         self._sizes = np.zeros((len(clients), 2), np.int64)
         self._failures: dict[str, int] = {}
         """Of the clients whose last task failed."""
+
+    @property
+    def together(self) -> int:
+        return self._workers.together
 
     async def measure(self, clients: Sequence[int], soon: Sequence[int] = ()) -> None:
         if all(self._sizes[client, 0] for client in clients):

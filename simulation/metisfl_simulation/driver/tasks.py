@@ -191,7 +191,7 @@ class Tasks:
 
     def submit_ahead(self) -> None:
         """Give the workers the jobs whose results are needed next."""
-        while self._unsubmitted and self._at_workers < self._learners.ahead:
+        while self._unsubmitted and self._at_workers < self._learners.ahead * self._learners.together:
             step = heapq.heappop(self._unsubmitted)[2]
             if step.work.step is step:
                 self._submit(step)

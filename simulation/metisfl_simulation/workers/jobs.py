@@ -132,5 +132,21 @@ class Fatal:
     message: str
 
 
-Job = Introduce | Measure | Execute
-Answer = Introduction | Measurements | Executed | Fatal
+@dataclass(frozen=True)
+class Several:
+    """Do the first of these jobs, and begin the next ones until `seconds` have passed."""
+
+    jobs: Sequence[Job]
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Answers:
+    """Of those jobs that were done, with the time that they took together."""
+
+    answers: Sequence[Answer]
+    seconds: float
+
+
+Job = Introduce | Measure | Execute | Several
+Answer = Introduction | Measurements | Executed | Fatal | Answers

@@ -5,15 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import count
 from typing import Protocol, TypeVar
 
 from metisfl_simulation.errors import SimulationError
-from metisfl_simulation.workers.jobs import Answer, Fatal, Job, Version
+from metisfl_simulation.workers.jobs import Answer, Answers, Fatal, Job, Several, Version
+from metisfl_simulation.workers.shared_memory import SEGMENT_BYTES
 
 A = TypeVar("A")
 
 MAX_ATTEMPTS = 3
 """A job that has ended this many workers is the cause."""
+
+_MOST_TOGETHER, _TOGETHER_SECONDS = 8, 0.1
+"""Short jobs are sent together. A switch to the driver after each would empty the processor's caches for both."""
 
 
 class WorkerLostError(Exception):
@@ -33,12 +38,15 @@ class Worker(Protocol):
         """End the process. Can be called repeatedly."""
 
 
-@dataclass
+@dataclass(order=True)
 class _Request:
+    number: int
     job: Job
     version: Version | None
     answer: asyncio.Future[Answer]
     attempts: int = 0
+    alone: bool = False
+    """Set when its worker was lost, to find out which job is the cause."""
 
 
 class Workers:
@@ -46,9 +54,12 @@ class Workers:
 
     def __init__(self, workers: Sequence[Worker], patience: float, note: Callable[[str], None]) -> None:
         self.count = len(workers)
+        self.together = 1
+        """How many jobs like the last ones a worker may get at once."""
         self._patience = patience
         self._note = note
-        self._queue: asyncio.Queue[_Request] = asyncio.Queue()
+        self._queue: asyncio.PriorityQueue[_Request] = asyncio.PriorityQueue()
+        self._numbers = count()
         self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._serving = [asyncio.create_task(self._serve(worker)) for worker in workers]
         for task in self._serving:
@@ -56,7 +67,7 @@ class Workers:
 
     def submit(self, job: Job, version: Version | None = None) -> asyncio.Future[Answer]:
         """If the future is cancelled before a worker is free, the job is skipped."""
-        request = _Request(job, version, asyncio.get_running_loop().create_future())
+        request = _Request(next(self._numbers), job, version, asyncio.get_running_loop().create_future())
         self._queue.put_nowait(request)
         return request.answer
 
@@ -110,20 +121,46 @@ class Workers:
     async def _work(self, worker: Worker) -> None:
         last: Version | None = None
         while True:
-            request = await self._queue.get()
-            if request.answer.done():
+            first = await self._queue.get()
+            if first.answer.done():
                 continue
+            requests, version = self._with_next(first), first.version
             try:
-                answer = await worker.run(request.job, None if request.version is last else request.version)
+                several = Several([request.job for request in requests], _TOGETHER_SECONDS)
+                self._distribute(await worker.run(several, None if version is last else version), requests)
             except WorkerLostError as error:
-                self._repeat(request, error)
+                for request in requests:
+                    request.attempts += len(requests) == 1
+                    self._repeat(request, error)
                 raise
-            last = request.version or last
+            last = version or last
+
+    def _with_next(self, first: _Request) -> list[_Request]:
+        """It takes fewer as the queue empties, so that the workers finish at the same time."""
+        requests, most = [first], min(self.together, 1 + self._queue.qsize() // (self.count + 1))
+        for _ in range(0 if first.alone or first.version is None else most - 1):
+            request = self._queue.get_nowait()
+            if request.alone or request.version is not first.version:
+                self._queue.put_nowait(request)
+                break
+            if not request.answer.done():
+                requests.append(request)
+        return requests
+
+    def _distribute(self, done: Answer, requests: Sequence[_Request]) -> None:
+        assert isinstance(done, Answers)
+        for request, answer in zip(requests, done.answers, strict=False):
             if not request.answer.done():
                 request.answer.set_result(answer)
+        for request in requests[len(done.answers) :]:
+            self._queue.put_nowait(request)
+        if (version := requests[0].version) is not None:
+            in_time = int(len(done.answers) * _TOGETHER_SECONDS / done.seconds)
+            nbytes = sum(each.size for each in (version.received.model, version.received.control) if each is not None)
+            self.together = max(1, min(_MOST_TOGETHER, in_time, SEGMENT_BYTES // max(1, nbytes)))
 
     def _repeat(self, request: _Request, error: WorkerLostError) -> None:
-        request.attempts += 1
+        request.alone = True
         if request.attempts < MAX_ATTEMPTS:
             self._queue.put_nowait(request)
         elif not request.answer.done():

@@ -68,9 +68,19 @@ class Runner:
                     return self._measure(job)
                 case jobs.Execute():
                     return self._execute(job)
+                case jobs.Several():
+                    return self._several(job)
         except (FatalError, LearnerError) as error:
             logs.logger(__name__, learner=self._learner).error("%s", error, exc_info=error.__cause__)
             return jobs.Fatal(f"{self._learner}: {error}")
+
+    def _several(self, several: jobs.Several) -> jobs.Answers:
+        began, answers = time.perf_counter(), []
+        for job in several.jobs:
+            answers.append(self.run(job))
+            if time.perf_counter() - began >= several.seconds:
+                break
+        return jobs.Answers(answers, time.perf_counter() - began)
 
     def _introduce(self, job: jobs.Introduce) -> jobs.Introduction:
         with self._created(job.learner, {}, noise=job.trains) as first:

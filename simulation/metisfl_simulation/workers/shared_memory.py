@@ -25,6 +25,9 @@ from metisfl.wire.layout import aligned
 SHARED_BYTES = 1 << 16
 """Smaller arrays are part of the pickled message."""
 
+SEGMENT_BYTES = 8 << 20
+"""The least size of a segment, so that it fits any number of small models. Only written pages take memory."""
+
 _SPARE_SEGMENTS = 2
 """Unused segments that each side keeps for its next messages."""
 
@@ -111,7 +114,8 @@ class SharingConnection:
 
 def _starts(sizes: list[int]) -> list[int]:
     """The offset of each array in a segment, followed by the segment's size."""
-    return list(accumulate(map(aligned, sizes), initial=0))
+    *starts, end = accumulate(map(aligned, sizes), initial=0)
+    return [*starts, max(end, SEGMENT_BYTES)]
 
 
 def _anonymous_file() -> BinaryIO:

@@ -16,6 +16,7 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
+from metisfl.spec.training import TrainingSpec
 from metisfl_learner import Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
 from metisfl_learner.snapshots import Snapshot, SnapshotError
@@ -184,8 +185,8 @@ class Reshapes(Plain):
         self.model.drift += self.offsets.ndim
 
 
-def answers(folder, kind):
-    """Of one worker, which gets each client's state back as the driver would pass it."""
+def introduced(folder, kind):
+    """A worker, the description of its learner, and the initial model."""
     spec = {
         "learner": {"entrypoint": f"{kind.__module__}:{kind.__name__}"},
         "learnerGroups": [{"name": "a", "replicas": 3}, {"name": "b"}],
@@ -197,18 +198,29 @@ def answers(folder, kind):
     folder.mkdir()
     worker = runner.Runner(jobs.Setup(federation, "u", PartitionPlan.of(federation.spec), folder / "frozen"), folder)
     first = worker.run(jobs.Introduce("a-0", True), None)
-    model, states = ReceivedModel(first.description.layout.pack(first.initial_weights), None), {}
-    Plain.created = 0
-    found = [worker.run(jobs.Measure(["a-2", "b-0"], first.description), None).sizes]
+    return worker, first.description, ReceivedModel(first.description.layout.pack(first.initial_weights), None)
+
+
+def task_of(round):
+    settings = training_of(TrainingSpec.model_validate({"batchSize": 4}), seed=round).message()
+    return pb.Task(task_id="1", kind=pb.TASK_KIND_TRAIN, round=round, model_version=round - 1, training=settings)
+
+
+def outcome(done):
+    assert not done.failure
+    warnings, (upload,) = {each.reason: each.message for each in done.warnings}, done.uploads
+    return warnings, done.evaluation, list(upload.header.report.metrics), upload.sections[0].tobytes(), done.state
+
+
+def answers(folder, kind):
+    """Of one worker, which gets each client's state back as the driver would pass it."""
+    worker, description, model = introduced(folder, kind)
+    Plain.created, states = 0, {}
+    found = [worker.run(jobs.Measure(["a-2", "b-0"], description), None).sizes]
     for round, client in TASKS:
-        settings = training_of(federation.spec.training, seed=round).message()
-        task = pb.Task(task_id="1", kind=pb.TASK_KIND_TRAIN, round=round, model_version=round - 1, training=settings)
-        done = worker.run(jobs.Execute(client, task, states.get(client, {}), evaluate=True, train=True), model)
-        assert not done.failure
-        states[client], (upload,) = done.state, done.uploads
-        metrics = list(upload.header.report.metrics)
-        warnings = {each.reason: each.message for each in done.warnings}
-        found.append((warnings, done.evaluation, metrics, upload.sections[0].tobytes(), done.state))
+        job = jobs.Execute(client, task_of(round), states.get(client, {}), evaluate=True, train=True)
+        found.append(outcome(done := worker.run(job, model)))
+        states[client] = done.state
     return found
 
 
@@ -306,6 +318,26 @@ class Noisy(Learner, Reusable):
 
 def test_a_client_draws_other_numbers_in_each_round(tmp_path):
     assert len({upload for *_, upload, _ in answers(tmp_path / "kept", Noisy)[1:]}) == len(TASKS)
+
+
+class NoisyFromSeed(Noisy):
+    def load_client(self):
+        super().load_client()
+        np.random.seed(77)
+        np.random.normal()  # NumPy keeps the second number of a pair.
+
+
+def test_a_generator_that_load_client_has_used_continues(tmp_path):
+    expected = np.random.RandomState(77).normal(size=3)[1:].astype(np.float32).tobytes()
+    assert {upload for *_, upload, _ in answers(tmp_path / "kept", NoisyFromSeed)[1:]} == {expected}
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(0, 1), (np.inf, 3)])
+def test_jobs_that_are_sent_together_have_their_own_results(tmp_path, seconds, count):
+    worker, _, model = introduced(tmp_path / "kept", Untidy)
+    sent = [jobs.Execute(f"a-{ordinal}", task_of(1), {}, evaluate=True, train=True) for ordinal in range(3)]
+    alone = [outcome(worker.run(job, model)) for job in sent]
+    assert list(map(outcome, worker.run(jobs.Several(sent, seconds)).answers)) == alone[:count]
 
 
 class Label(str):

@@ -6,6 +6,7 @@ import numpy as np
 import psutil
 import pytest
 
+from metisfl_simulation.workers import shared_memory
 from metisfl_simulation.workers.shared_memory import SHARED_BYTES, SharingConnection
 
 
@@ -16,8 +17,10 @@ def ends():
         yield SharingConnection(one), SharingConnection(other)
 
 
+@pytest.mark.parametrize("least", [0, shared_memory.SEGMENT_BYTES])
 @pytest.mark.parametrize("seed", range(5))
-def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed):
+def test_arrays_stay_intact_while_a_view_refers_to_them(ends, seed, least, monkeypatch):
+    monkeypatch.setattr(shared_memory, "SEGMENT_BYTES", least)
     rng, held = np.random.default_rng(seed), []
     for _ in range(200):
         sender, receiver = ends[:: rng.choice([1, -1])]

@@ -1,0 +1,71 @@
+"""Each job gets its own answer, however the jobs are grouped."""
+
+import asyncio
+
+import numpy as np
+import pytest
+
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl_learner.updates.results import ReceivedModel
+from metisfl_simulation.workers import jobs
+from metisfl_simulation.workers.pool import WorkerLostError, Workers
+
+
+class Echo:
+    """It answers with the client and the model that it has, and does at `most` so many jobs of a message."""
+
+    def __init__(self, most=99, seconds=0.001, deadly=""):
+        self.most, self.seconds, self.deadly = most, seconds, deadly
+        self.sizes, self.done = [], []
+
+    async def start(self):
+        self.version = None
+
+    async def run(self, several, version):
+        self.version = version or self.version
+        self.sizes.append(len(several.jobs))
+        names = [job.learner for job in several.jobs[: self.most]]
+        if self.deadly in names:
+            raise WorkerLostError("killed")
+        self.done += names
+        return jobs.Answers([(name, self.version) for name in names], self.seconds * len(names))
+
+    def stop(self):
+        pass
+
+
+def tasks(nbytes=4):
+    one, other = (jobs.Version(ReceivedModel(np.zeros(nbytes, np.uint8), None)) for _ in range(2))
+    return [(f"a-{number}", other if number % 13 > 10 else one) for number in range(40)]
+
+
+async def answers(worker, given, cancelled=None):
+    workers = Workers([worker], 60, lambda _: None)
+    futures = [workers.submit(jobs.Execute(name, pb.Task(), {}, True, True), version) for name, version in given]
+    if cancelled is not None:
+        futures.pop(cancelled).cancel()
+    try:
+        return await asyncio.wait_for(asyncio.gather(*futures), 60)
+    finally:
+        await workers.close()
+
+
+@pytest.mark.parametrize("most", [1, 3, 99])
+async def test_jobs_that_are_needed_are_done_once_in_order_and_with_their_version(most):
+    worker, given = Echo(most), tasks()
+    needed = given[:4] + given[5:]
+    assert await answers(worker, given, cancelled=4) == needed
+    assert worker.done == [name for name, _ in needed]
+    assert max(worker.sizes) > 3
+
+
+@pytest.mark.parametrize(("seconds", "nbytes"), [(1, 4), (0.001, 10_000_000)])
+async def test_long_jobs_and_those_with_large_models_are_sent_alone(seconds, nbytes):
+    await answers(worker := Echo(seconds=seconds), tasks(nbytes))
+    assert set(worker.sizes) == {1}
+
+
+async def test_only_the_job_that_ends_its_workers_fails():
+    given = tasks()
+    fatal = jobs.Fatal("the code of a-4 has ended 3 workers: killed")
+    assert await answers(Echo(deadly="a-4"), given) == [*given[:4], fatal, *given[5:]]
