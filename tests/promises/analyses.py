@@ -22,7 +22,7 @@ POLICY = {
 WITH_AGGREGATOR = 7
 """Of so many seeds, one has an aggregator."""
 
-_PARTS = {"rows": {"counts": True, "shape": []}, "sum": {"counts": False, "shape": []}}
+PARTS = {"rows": {"counts": True, "shape": []}, "sum": {"counts": False, "shape": []}}
 
 
 def draw_analyses(seed: int) -> list[Start]:
@@ -102,6 +102,6 @@ class _AnalysesDraw(_Draw):
             "analysis": analysis,
             "step": number,
             "contributors": told,
-            "parts": _PARTS,
+            "parts": PARTS,
             "arrays": {},
         }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from itertools import zip_longest
 
 import grpc
 import grpc.aio
@@ -41,6 +42,22 @@ async def controller(offers, key_fingerprint):
         raise scripted.error
 
 
+def _play_peers(task_id, keys, drawn):
+    """The drawn roster with the site's keys in first place, and the shares that the other members send to the site."""
+    peers = [LearnerSession() for _ in range(drawn["members"] - 1)]
+    members = (from_message(keys), *(peer.announcement for peer in peers))
+    least, largest = drawn["minContributors"], drawn["largestExamples"]
+    roster = pb.Roster(
+        session=task_id, members=map(to_message, members), min_contributors=least, largest_examples=largest
+    )
+    roster.shifts.extend(drawn.get("shifts", ()))
+    shares = pb.Shares()
+    with suppress(SecureAggregationError):
+        for position, peer in enumerate(peers, 1):
+            shares.shares.add(position=position, content=peer.share(Roster(task_id, members, least), position)[0])
+    return roster, shares
+
+
 class _Controller:
     """Has one method for each call. `finished` is set when the last task has been answered."""
 
@@ -52,6 +69,9 @@ class _Controller:
         self._terms, self._statistics = {}, {}
         self._requests, self._current = {}, ""
         self._replies: asyncio.Queue[Sent] = asyncio.Queue()
+        self._in_advance: dict[str, pb.MaskingReply] = {}
+        """The site's last reply about each sum before its question."""
+        self._shares_of_peers: dict[str, pb.Shares] = {}
 
     async def serve(self, call, requests, context):
         """gRPC would only log an error of this class, and the site would try again."""
@@ -101,6 +121,7 @@ class _Controller:
                     self._record("warning", warning)
                 if isinstance(message, pb.SumMessage) and message.HasField("following"):
                     self._record("masking", message.following)
+                    self._in_advance[message.following.task_id] = message.following
                 if (kind := message.WhichOneof(message.DESCRIPTOR.oneofs[0].name)) == "values":
                     self._record(self._answers, pb.SumMessage(task_id=message.task_id), message.values)
                 elif isinstance(part := kind and getattr(message, kind), str):
@@ -120,16 +141,9 @@ class _Controller:
 
     async def sums(self, requests, context):
         async with self._reading(requests):
-            for request in self._offers[0].questions:
-                task_id = f"question-{len(self._requests)}"
-                self._requests[task_id] = request
-                # Every other sum uses keys that the site has announced in advance.
-                number = len(self._requests)
-                following = pb.FollowingSum(task_id=f"question-{number}") if number % 2 else None
-                await context.write(pb.SumTask(task_id=task_id, following=following, **request.message))
-                await self._follow(
-                    task_id, self._answers, lambda step, at=task_id: context.write(pb.SumTask(task_id=at, masking=step))
-                )
+            questions = self._offers[0].questions
+            for request, next_request in zip_longest(questions, questions[1:]):
+                await self._ask(request, next_request, context)
             if "analyses" in self._terms:
                 self.finished.set()
                 await self.may_stop.wait()
@@ -137,6 +151,26 @@ class _Controller:
                 return
             self._statistics = {"statistics": statistics_of(self._terms)}
             await context.write(pb.SumTask(end=pb.SumsEnd()))
+
+    async def _ask(self, request, next_request, context):
+        """Of every four sums, three ask for the keys of the following one, and two of these also for its shares."""
+        number = len(self._requests)
+        task_id, next_id = f"question-{number}", f"question-{number + 1}"
+
+        def send_step(step):
+            following = None
+            if step.HasField("contributors") and number % 4 < 2 and next_request and next_id in self._in_advance:
+                keys = self._in_advance[next_id].keys
+                roster, self._shares_of_peers[next_id] = _play_peers(next_id, keys, next_request.roster)
+                following = pb.FollowingSum(task_id=next_id, roster=roster)
+            return context.write(pb.SumTask(task_id=task_id, masking=step, following=following))
+
+        self._requests[task_id] = request
+        has_shared = self._in_advance.get(task_id, pb.MaskingReply()).HasField("shares")
+        shares = self._shares_of_peers[task_id] if has_shared else None
+        following = pb.FollowingSum(task_id=next_id) if number % 4 < 3 else None
+        await context.write(pb.SumTask(task_id=task_id, shares=shares, following=following, **request.message))
+        await (self._open if has_shared else self._follow)(task_id, self._answers, send_step)
 
     async def tasks(self, requests, context):
         async with self._reading(requests) as reader:
@@ -168,24 +202,18 @@ class _Controller:
         """Wait for the result of a request. If the site announces keys, play the other learners of a masked sum."""
         if (reply := await self._reply(task_id, result, "masking")).kind != "masking":
             return
-        drawn = self._requests[task_id].roster
-        peers = [LearnerSession() for _ in range(drawn["members"] - 1)]
-        members = (from_message(ParseDict(reply.fields["keys"], pb.MaskingKeys())), *(p.announcement for p in peers))
-        least, largest = drawn["minContributors"], drawn["largestExamples"]
-        roster = pb.Roster(
-            session=task_id, members=map(to_message, members), min_contributors=least, largest_examples=largest
-        )
-        roster.shifts.extend(drawn.get("shifts", ()))
+        keys = ParseDict(reply.fields["keys"], pb.MaskingKeys())
+        roster, shares = _play_peers(task_id, keys, self._requests[task_id].roster)
         await send_step(pb.MaskingStep(roster=roster))
-        if (await self._reply(task_id, "masking")).kind == "failure":
-            return
-        shares = pb.Shares()
-        with suppress(SecureAggregationError):
-            for position, peer in enumerate(peers, 1):
-                shares.shares.add(position=position, content=peer.share(Roster(task_id, members, least), position)[0])
-        await send_step(pb.MaskingStep(shares=shares))
+        if (await self._reply(task_id, "masking")).kind != "failure":
+            await send_step(pb.MaskingStep(shares=shares))
+            await self._open(task_id, result, send_step)
+
+    async def _open(self, task_id, result, send_step):
+        """Wait for a masked result, and ask the site to help open the sum."""
         if (await self._reply(task_id, result)).kind != "failure":
-            await send_step(pb.MaskingStep(contributors=pb.Contributors(positions=range(drawn["contributors"]))))
+            positions = range(self._requests[task_id].roster["contributors"])
+            await send_step(pb.MaskingStep(contributors=pb.Contributors(positions=positions)))
             await self._reply(task_id, "masking")
 
     async def download(self, requests, context):

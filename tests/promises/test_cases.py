@@ -5,7 +5,8 @@ import json
 import numpy as np
 import pytest
 
-from tests.promises import accountant, data
+from tests.promises import accountant, data, oracle
+from tests.promises.analyses import ENTRYPOINT, PARTS, TOTAL
 from tests.promises.draws import LISTED, Offer, Request, Start
 from tests.promises.run import run
 
@@ -79,3 +80,33 @@ async def test_a_refusal_ends_the_site_although_the_controller_discards_the_task
     [site] = await run([start({"maxEvaluations": 0}, {}, EVALUATE)], tmp_path)
     assert site.refused("maxEvaluations")
     assert site.exit_status == 8
+
+
+@pytest.mark.parametrize(
+    ("limits", "change", "in_advance", "afterwards"),
+    [
+        ({}, {}, ["keys", "shares"], ["sums", "opened"]),
+        ({}, {"minContributors": 3}, ["keys"], ["keys", "failure"]),
+        ({}, {"contributors": 3}, ["keys", "shares"], ["sums", "failure"]),
+        ({"maxSums": 1}, {}, ["keys", "shares"], []),
+    ],
+    ids=["allowed", "low-minimum", "few-contributors", "no-sums-left"],
+)
+async def test_shares_in_advance_bypass_no_limit(tmp_path, limits, change, in_advance, afterwards):
+    masks = {"secureAggregation": {"minContributors": 4}}
+    analyses = [{"name": "common", "type": "Custom", "entrypoint": TOTAL, "columns": ["age"]}]
+    terms = TERMS | masks | {"table": json.dumps({"columns": COLUMNS}), "analyses": json.dumps(analyses)}
+    roster = {"members": 4, "minContributors": 4, "largestExamples": 0, "contributors": 4}
+    step = {"kind": "Step", "analysis": "common", "step": 1, "contributors": 4, "parts": PARTS, "arrays": {}}
+    census = Request({"question": json.dumps({"kind": "Census"})}, roster)
+    offer = Offer(terms, [census, Request({"question": json.dumps(step)}, roster | change)], [])
+    policy = {"analyses": [TOTAL], **masks, **limits}
+    [site] = await run([Start(policy, ENTRYPOINT, "state", members=0, has_key=False, offers=[offer])], tmp_path)
+    oracle.check([site])
+    second = [sent for sent in site.sent if sent.fields.get("taskId") == "question-1"]
+    assert [step_of(sent) for sent in second if sent.request is None] == in_advance
+    assert [step_of(sent) for sent in second if sent.request is not None] == afterwards
+
+
+def step_of(sent):
+    return next((name for name in ("keys", "shares", "opened") if name in sent.fields), sent.kind)
