@@ -98,6 +98,7 @@ FACTORS: dict[str, dict[str, dict[str, Any]]] = {
             "training.batchSize": 1000,
         },
     },
+    "reusable": _outside_of_spec("no", "yes"),
     "script": {"no": {}, "yes": {"learner.entrypoint": _SCRIPT_LEARNER, "learner.command": SCRIPT}},
     "policy": _outside_of_spec("no", "yes"),
     "aggregator": _outside_of_spec("no", "spec", "join"),

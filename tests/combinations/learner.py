@@ -13,7 +13,7 @@ import numpy as np
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.variables import LearnerVariable
-from metisfl_learner import Capability, Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask
+from metisfl_learner import Capability, Evaluation, Learner, LearnerContext, Reusable, TrainingResult, TrainingTask
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.connection import transfers
 from metisfl_learner.learner import Weights
@@ -30,8 +30,13 @@ class CombinationLearner(Learner):
 
     def __init__(self, context: LearnerContext) -> None:
         super().__init__(context)
-        self._plan = plan = Plan(parse(Path("row").read_text()))
+        self._plan = Plan(parse(Path("row").read_text()))
         self._journal = Journal(Path.cwd())
+        if not isinstance(self, Reusable):
+            self._load()
+
+    def _load(self) -> None:
+        context, plan = self.context, self._plan
         self._name = learner_name(context.state_dir)
         if plan.has("table"):
             self._read_table()
@@ -140,6 +145,11 @@ class CombinationLearner(Learner):
         (before,) = self._personal.load([np.zeros(self._plan.rounds + 2)])
         self._personal.save([before + (np.arange(before.size) == task.round)])
         return before
+
+
+class ReusableLearner(CombinationLearner, Reusable):
+    def load_client(self) -> None:
+        self._load()
 
 
 def record_uploads() -> None:

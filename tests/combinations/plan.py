@@ -122,8 +122,9 @@ class Plan:
 
     @cached_property
     def spec(self) -> dict[str, Any]:
+        learner = "ReusableLearner" if self.has("reusable") else "CombinationLearner"
         fields = {
-            "learner.entrypoint": "tests.combinations.learner:CombinationLearner",
+            "learner.entrypoint": f"tests.combinations.learner:{learner}",
             "learnerGroups": self._groups(),
             "training.learningRate": str(LEARNING_RATE),
             "termination.maxRounds": self.rounds,

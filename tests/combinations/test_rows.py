@@ -22,12 +22,12 @@ QUICK = (
     "noise=shared,masks=identities,policy=yes,optimizer=Momentum,codec=Int4,tied=yes,fault=failing,interruption=resume",
     "noise=shared,codec=Int4,frozen=yes,fault=failing",
     "rule=Custom,selection=Custom,codec=Int8,dtype=float16,tied=yes,table=persons,interruption=resume",
-    "noise=study,masks=yes,policy=yes,aggregator=join,table=persons,best=yes,interruption=resume",
+    "noise=study,masks=yes,policy=yes,aggregator=join,reusable=yes,table=persons,best=yes,interruption=resume",
     "masks=Ckks,weighting=CompletedBatches,dtype=float64,frozen=yes,tied=yes,table=derived,fault=failing,interruption=restore",
     "script=yes,optimizer=Nesterov,masks=yes,policy=yes,frozen=yes,tied=yes,initial_model=yes,pooled=yes,fault=failing",
     "codec=Int4,optimizer=Nesterov,selection=RoundRobin,frozen=yes,tied=yes,evaluator=yes,pooled=yes,interruption=resume",
     "topology=Swarm,dtype=bfloat16,frozen=yes,tied=yes,evaluator=yes,best=yes,interruption=restore",
-    "overlap=yes,codec=Int4,dtype=bfloat16,evaluator=yes,baseline=yes,fault=failing",
+    "overlap=yes,codec=Int4,dtype=bfloat16,reusable=yes,evaluator=yes,baseline=yes,fault=failing",
     "overlap=yes,codec=TopK,noise=yes,policy=yes,tied=yes,personal=yes,interruption=resume",
 )
 ALL_PAIRS = [

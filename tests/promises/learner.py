@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 
 from metisfl.extensions import Analysis
-from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
+from metisfl_learner import Capability, Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.pooling import PooledMetrics
 from tests.promises import data
 
@@ -44,6 +44,11 @@ class Hospital(Learner):
     def __init__(self, context):
         super().__init__(context)
         self._note("created", parameters=dict(context.parameters))
+        if not isinstance(self, Reusable):
+            self._load()
+
+    def _load(self):
+        context = self.context
         if context.tables.declaration:
             table = context.table(context.parameters["data"], held_out=data.HELD_OUT)
             self._note("read", columns=[data.column_of(value) for value in table.frame.max().dropna()])
@@ -105,3 +110,8 @@ class Hospital(Learner):
 
     def _note(self, kind, **fields):
         note(self.context.parameters["journal"], kind, learner=self.context.learner_id, **fields)
+
+
+class ReusableHospital(Hospital, Reusable):
+    def load_client(self):
+        self._load()

@@ -28,16 +28,16 @@ LIMIT_SECONDS = 90
 
 _OWN_PARAMETERS = {"data": "data.csv", "journal": "journal.jsonl"}
 _MODULES = [entrypoint.partition(":")[0] for entrypoint in (LISTED, UNLISTED)]
-_MODULE = """from tests.promises.learner import Hospital, Total, note
+_MODULE = """from tests.promises.learner import {learner} as Hospital, Total, note
 note("journal.jsonl", "imported", module=__name__)
 """
 
 
-async def run(starts, folder, *, confined=False):
+async def run(starts, folder, *, confined=False, reusable=False):
     """The transcript of each start. All files of the site are in `folder`. An aggregator is never confined."""
     (folder / "data.csv").write_text(data.as_csv())
     for module in _MODULES:
-        (folder / f"{module}.py").write_text(_MODULE)
+        (folder / f"{module}.py").write_text(_MODULE.format(learner="ReusableHospital" if reusable else "Hospital"))
     (key := ModelKey.new()).write(folder / "model.key")
     with chdir(folder), patch.object(sys, "path", [str(folder), *sys.path]):
         return [await _run_start(start, folder, key.fingerprint, confined) for start in starts]

@@ -47,19 +47,25 @@ NOT_DRAWN = {
 }
 
 
-async def check_seeds(seeds, folder, draw=draw, *, confined=False):
+async def check_seeds(seeds, folder, draw=draw, **options):
     """Returns the fields whose limits were reached, and the transcripts of each seed."""
     reached, stories = set(), []
     for seed in seeds:
         (site := folder / str(seed)).mkdir()
         try:
-            stories.append(await run(draw(seed), site, confined=confined))
+            stories.append(await run(draw(seed), site, **options))
             reached |= oracle.check(stories[-1])
         except Exception as error:
             error.add_note(f"seed {seed}; the site's files are in {site}")
             raise
     gc.collect()  # Otherwise, a later test would get the warnings about tasks that ending sites have not begun.
     return reached, stories
+
+
+async def test_a_policy_holds_for_a_learner_that_reads_its_data_in_load_client(tmp_path):
+    _, stories = await check_seeds([3, 4, PERSON_SEEDS[0], STUDY_SEEDS[0]], tmp_path, reusable=True)
+    done = {entry["kind"] for story in stories for start in story for entry in start.journal}
+    assert done >= {"read", "trained", "evaluated"}
 
 
 def draw_attestations(seed):
