@@ -13,7 +13,6 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Columns, is_missing
 
 _SAMPLE_ROWS = 1000
-_KEPT_RANGES = 10
 
 
 @dataclass(frozen=True, eq=False)
@@ -27,7 +26,7 @@ class Counted:
     excluded: Sequence[int] = ()
     """See `metisfl.analyses.flow.counts`."""
     _values: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
-    _ranges: dict[str, dict[tuple[float, float], NDArray[Any]]] = field(default_factory=dict, init=False, repr=False)
+    _sorted: dict[str, NDArray[Any]] = field(default_factory=dict, init=False, repr=False)
 
     @property
     def size(self) -> int:
@@ -46,15 +45,12 @@ class Counted:
             self._values[name] = values if is_enough else values[:0]
         return self._values[name]
 
-    def between(self, name: str, lower: float, upper: float) -> NDArray[np.float64]:
-        """Those of `values` from `lower` to below `upper`. A search asks for parts of the ranges that it had before."""
-        known = self._ranges.setdefault(name, {})
-        wider = (each for (start, end), each in known.items() if start <= lower and upper <= end)
-        values = min(wider, key=len, default=self.values(name))
-        known[lower, upper] = values[(values >= lower) & (values < upper)]
-        if len(known) > _KEPT_RANGES:
-            del known[next(iter(known))]
-        return known[lower, upper]
+    def sorted_values(self, name: str) -> NDArray[Any]:
+        """`values` in ascending order."""
+        if name not in self._sorted:
+            self._sorted[name] = np.sort(self.values(name))
+            del self._values[name]  # Later questions rarely need both, and they take much memory.
+        return self._sorted[name]
 
     def _are_enough(self, rows: NDArray[np.intp]) -> bool:
         if self.persons is None:

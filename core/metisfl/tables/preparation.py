@@ -20,7 +20,7 @@ Columns: TypeAlias = Mapping[str, NDArray[Any]]
 """Arrays of equal length, by their declared names. Numbers are float64, and NaN where they are missing. Categories are
 indices into their declared values, and -1 where they are missing."""
 
-_BLOCK_ROWS = 10_000
+_BLOCK_ROWS = 25_000
 """Rows are prepared in blocks that fit into the processor's cache."""
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from fractions import Fraction
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from typing import Annotated, Literal, Self, TypeAlias
 
 import numpy as np
@@ -35,9 +35,6 @@ _PARTS = 128
 
 _MAX_RANGES = 5
 """Of one column."""
-
-_BLOCK_VALUES = 32_768
-"""They fit into the processor's cache."""
 
 _UNIT = 1 << 180
 """Sums of values and of their squares are sent in multiples of 2⁻¹⁸⁰."""
@@ -92,6 +89,9 @@ class _Question(BaseModel):
 
     def _values(self, counted: Counted, column: str) -> NDArray[np.float64]:
         return counted.values(column)[: None if self.asks(column) else 0]
+
+    def _sorted_values(self, counted: Counted, column: str) -> NDArray[np.float64]:
+        return counted.sorted_values(column) if self.asks(column) else np.empty(0)
 
 
 class Presence(_Question):
@@ -238,21 +238,9 @@ class Grid(BaseModel):
         width = 2.0 ** round(math.log2(deviation))
         return cls(centre=round(2 * mean / width) * width / 2, width=width)
 
-    def count(self, values: NDArray[np.float64]) -> NDArray[np.int64]:
-        """Computes the nearest edge of each value and compares the two, which is exact and faster than sorting."""
-        edges, counts = self.edges, np.zeros(CELLS, np.int64)
-        if math.ulp(self.centre) > self.width / 2**16:  # Rounding has moved the edges.
-            return np.bincount(edges.searchsorted(values, "right"), minlength=CELLS)
-        for start in range(0, len(values), _BLOCK_VALUES):
-            block = values[start : start + _BLOCK_VALUES]
-            with np.errstate(over="ignore", under="ignore"):
-                places = _arcsinh(((block - self.centre) / self.width).astype(np.float32))
-            places *= (CELLS - 2) / (2 * _REACH)
-            places += (CELLS - 1) / 2
-            cells = places.clip(0, CELLS - 2).astype(np.intp)
-            cells += block >= edges.take(cells)
-            counts += np.bincount(cells, minlength=CELLS)
-        return counts
+    def count(self, ascending: NDArray[np.float64]) -> NDArray[np.int64]:
+        """How many of these sorted values are in each cell."""
+        return np.diff(ascending.searchsorted(self.edges), prepend=0, append=len(ascending))
 
 
 class Histograms(_Question):
@@ -277,7 +265,7 @@ class Histograms(_Question):
     def answer(self, counted: Counted) -> Summands:
         counts = np.zeros(self.shape(counted.table).counts, np.int64)
         found = in_threads(
-            lambda name: self.grids[name].count(self._values(counted, name)), self.grids, len(counted.rows)
+            lambda name: self.grids[name].count(self._sorted_values(counted, name)), self.grids, len(counted.rows)
         )
         for cells, own in zip(counts.reshape(-1, CELLS), found, strict=True):
             cells[:] = own
@@ -312,14 +300,9 @@ class Ranges(_Question):
 
     def answer(self, counted: Counted) -> Summands:
         wide, counts = [0], np.zeros(self.shape(counted.table).counts, np.int64)
-
-        def within(name: str) -> list[NDArray[np.float64]]:
-            return [
-                np.sort(counted.between(name, *each)[: None if self.asks(name) else 0]) for each in self.ranges[name]
-            ]
-
-        found = chain.from_iterable(in_threads(within, self.ranges, len(counted.rows)))
-        for parts, (_, edges), values in zip(counts.reshape(-1, _PARTS), self._edges(), found, strict=True):
+        for parts, (name, edges) in zip(counts.reshape(-1, _PARTS), self._edges(), strict=True):
+            values = self._sorted_values(counted, name)
+            values = values[values.searchsorted(edges[0]) : values.searchsorted(edges[-1])]
             parts[:] = np.diff(values.searchsorted(edges))
             wide += _power_sums(values)
         return Summands(tuple(wide), counts)
@@ -365,12 +348,6 @@ def _width(column: ColumnSpec) -> int:
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
     if unknown := set(names) - {column.name for column in table.columns if column.is_number}:
         raise SumError(f"spec.table has no number '{min(unknown)}'")
-
-
-def _arcsinh(x: NDArray[np.float32]) -> NDArray[np.float32]:
-    """Infinite above 10¹⁹. NumPy's own takes five times as long on processors without AVX-512."""
-    result: NDArray[np.float32] = np.copysign(np.log(np.abs(x) + np.sqrt(x * x + 1)), x)
-    return result
 
 
 def _power_sums(values: NDArray[np.float64]) -> list[int]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
-from functools import cached_property, reduce
+from functools import cached_property
 from typing import Any, Self
 
 import numpy as np
@@ -119,15 +119,30 @@ class Sheet:
 
 def plain_numbers(texts: Any, missing: Sequence[str]) -> NDArray[np.float64]:
     """Texts that are numbers as programs write them, or one of `missing`, which become NaN. Raises ArrowInvalid."""
-    texts = pa.concat_arrays([pa.array([], texts.type), *getattr(texts, "chunks", [texts])])  # one array, from offset 0
-    # Comparing is faster than is_in. The result becomes the bitmap of valid cells, for which no text is copied.
-    valid = reduce(pc.and_, (pc.not_equal(texts, marker) for marker in missing))
-    valid = pc.fill_null(valid, False) if valid.null_count else valid
-    texts = pa.Array.from_buffers(texts.type, len(texts), [valid.buffers()[1], *texts.buffers()[1:]])
-    # Arrow's own conversion to NumPy would copy the numbers.
-    numbers = np.frombuffer(pc.cast(texts, pa.float64()).buffers()[1], np.float64, len(texts))
-    numbers[np.flatnonzero(~np.asarray(valid))] = np.nan
+    numbers, start = np.empty(len(texts)), 0
+    for chunk in filter(len, getattr(texts, "chunks", [texts])):  # A chunk stays in the processor's cache.
+        chunk = pa.concat_arrays([chunk]) if chunk.offset else chunk
+        absent = _are_among(chunk, missing)
+        # With a new bitmap of valid cells, no text is copied.
+        valid = pa.py_buffer(~np.packbits(absent, bitorder="little"))
+        chunk = pa.Array.from_buffers(chunk.type, len(chunk), [valid, *chunk.buffers()[1:]])
+        block = numbers[start : start + len(chunk)]
+        block[:] = np.frombuffer(pc.cast(chunk, pa.float64()).buffers()[1], np.float64, len(chunk))
+        block[absent] = np.nan
+        start += len(chunk)
     return numbers
+
+
+def _are_among(texts: Any, markers: Sequence[str]) -> NDArray[np.bool_]:
+    """Also true for nulls. It is faster than is_in, because most markers have a character that no number has."""
+    content = bytes(texts.buffers()[2] or b"")
+    found = np.asarray(texts.is_null()) if texts.null_count else np.zeros(len(texts), np.bool_)
+    for marker in markers:
+        if not marker:
+            found |= np.asarray(pc.binary_length(texts)) == 0
+        elif all(byte in content for byte in marker.encode()):
+            found |= np.asarray(pc.equal(texts, marker), np.bool_)
+    return found
 
 
 def decoded(text: bytes, encoding: str = "utf-8") -> str:

@@ -9,13 +9,14 @@ import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.csv
 
+from metisfl.tables.threads import in_threads
 from metisfl_learner.tables.cells import Cells, Request, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings
@@ -27,6 +28,9 @@ _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
 _BLOCK_BYTES_OF_COLUMN, _NARROW = 10 << 10, 50
 _LARGEST_BLOCK_BYTES = 4 << 20
+_PIECE_BYTES = 16 << 20
+"""What one thread parses at a time. It is above _HEAD_BYTES, so the first piece has all lines that are skipped."""
+
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -125,20 +129,39 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
     if any(content.find(b"\n", at, at + block // 2) < 0 for at in range(0, len(content) - block // 2, block // 2)):
         block = _LARGEST_BLOCK_BYTES
     names = list(map(str, range(width)))
-    try:
-        table = pyarrow.csv.read_csv(
-            pa.BufferReader(content),
-            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skipped, block_size=block, use_threads=False),
+
+    def parsed(piece: slice) -> Any:
+        skip = 1 if piece.start else skipped
+        return pyarrow.csv.read_csv(
+            pa.BufferReader(pa.py_buffer(content)[piece]),
+            # Arrow's own threads would ignore the learner's limit.
+            pyarrow.csv.ReadOptions(column_names=names, skip_rows=skip, block_size=block, use_threads=False),
             pyarrow.csv.ParseOptions(delimiter=separator, ignore_empty_lines=False),
             pyarrow.csv.ConvertOptions(column_types=dict.fromkeys(names, pa.string()), check_utf8=False),
-        )
+        ).combine_chunks()
+
+    estimated_rows = content.count(b"\n", 0, _HEAD_BYTES) * len(content) // _HEAD_BYTES
+    try:
+        pieces = list(in_threads(parsed, _pieces(content), estimated_rows))
     except pa.ArrowInvalid:
         return None
+    if any("\n" in piece.columns[-1][-1].as_py() for piece in pieces[:-1]):  # It was cut within quotes.
+        return None
+    table = pa.concat_tables(pieces)
     # Arrow accepts a quote that is not closed properly, and takes the following rows for a part of the cell.
     has_quoted_rows = quotes_end > _HEAD_BYTES or len(content[:quotes_end].splitlines()) > skipped
     if has_quoted_rows and skipped + table.num_rows != content.count(b"\n") + (not content.endswith(b"\n")):
         return None
     return [Cells(column) for column in table.columns]
+
+
+def _pieces(content: bytes) -> list[slice]:
+    """Whole lines. All but the first piece begin with the line break before them, because Arrow would drop a byte order
+    mark at the beginning."""
+    cuts = [0]
+    while (cut := content.find(b"\n", cuts[-1] + _PIECE_BYTES, -1)) >= 0:
+        cuts.append(cut)
+    return [slice(start, last + 1) for start, last in pairwise([*cuts, len(content) - 1])]
 
 
 def _irregular_columns(content: bytes, separator: str, skipped: int, headings: Sequence[str]) -> list[Cells]:

@@ -40,6 +40,9 @@ _SPELLINGS = (
 """Replacements that turn any notation of a number into that of `_NUMBER`. 1,234 is taken to have decimals."""
 
 _BLOCK_ROWS = 16_384
+_BLOCK_NUMBERS = 65_536
+"""With smaller blocks, threads often wait for the interpreter's lock."""
+
 _SAMPLE_ROWS = 100
 
 
@@ -137,10 +140,10 @@ def _plain_numbers(texts: Any) -> NDArray[np.float64]:
 
 def _of_numbers(numbers: NDArray[np.float64], precision: Any) -> Digests:
     digests = np.empty(len(numbers), np.uint64)
-    for start in range(0, len(numbers), _BLOCK_ROWS):
+    for start in range(0, len(numbers), _BLOCK_NUMBERS):
         with np.errstate(over="ignore"):
-            block = numbers[start : start + _BLOCK_ROWS].astype(precision) + precision(0)  # -0.0 becomes 0.0
-        bits = digests[start : start + _BLOCK_ROWS]
+            block = numbers[start : start + _BLOCK_NUMBERS].astype(precision) + precision(0)  # -0.0 becomes 0.0
+        bits = digests[start : start + _BLOCK_NUMBERS]
         bits[:] = block.view(f"u{block.itemsize}")
         bits += np.uint64(1)
         bits[np.isnan(block)] = 0

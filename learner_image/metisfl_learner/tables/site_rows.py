@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.private_statistics import PrivateQuestion, Units
 from metisfl.tables.questions import read_question
+from metisfl.tables.threads import in_threads
 from metisfl.wire.sums import Summands
 from metisfl_learner.tables.split import Split
 
@@ -67,28 +68,33 @@ class SiteRows:
 
     def compare(self, statistics: StatisticsDocument) -> None:
         """Warn of numbers that lie far from those of the other sites. This stays in the log: it is about one site."""
-        for column in statistics.columns:
-            if column.mean is None:
-                continue
-            values = self.split.rows.columns[column.name]
-            values = values.take(self.split.counted) if self.rows else values
-            values = values[~np.isnan(values)]
-            if len(values) < 2:
-                continue
-            own_mean, own_deviation = float(values.mean()), float(values.std())
-            counted = len(values) if self.rows and len(values) >= self.table.min_count else 0
-            counted *= statistics.count_error is None  # Without this site's values, little but noise might remain.
-            mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
-            is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
-            # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
-            is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
-            is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
-            if deviation and (is_far or is_narrow or is_constant):
+        numbers = [column for column in statistics.columns if column.mean is not None]
+        found = in_threads(partial(self._difference, statistics), numbers, len(self.split.names))
+        for column, difference in zip(numbers, found, strict=True):
+            if difference:
                 self.log.warning(
                     "%s: column '%s' is %.4g ± %.3g here, and %.4g ± %.3g at the other sites; check its unit, and "
                     "whether it has codes for missing values",
-                    *(self.split.rows.name, column.name, own_mean, own_deviation, mean, deviation),
+                    *(self.split.rows.name, column.name, *difference),
                 )
+
+    def _difference(self, statistics: StatisticsDocument, column: ColumnStatistics) -> tuple[float, ...] | None:
+        """The mean and the deviation here, and those at the other sites, if they differ enough for a warning."""
+        values = self.split.rows.columns[column.name]
+        values = values.take(self.split.counted) if self.rows else values
+        values = values[~np.isnan(values)]
+        if len(values) < 2:
+            return None
+        own_mean, own_deviation = float(values.mean()), float(values.std())
+        counted = len(values) if self.rows and len(values) >= self.table.min_count else 0
+        counted *= statistics.count_error is None  # Without this site's values, little but noise might remain.
+        mean, deviation = _of_others(column, statistics.rows, counted, own_mean, own_deviation)
+        is_far = abs(own_mean - mean) > _FAR * deviation or own_deviation > _WIDER * deviation
+        # A site is also narrower than the others if one of them has a larger unit, but then it is near the median.
+        is_narrow = 0 < _WIDER * own_deviation < min(deviation, abs(column.quantiles.get("50", mean) - own_mean))
+        is_constant = len(values) >= self.table.min_count and values[0] == values[-1] and not np.ptp(values)
+        differs = deviation and (is_far or is_narrow or is_constant)
+        return (own_mean, own_deviation, mean, deviation) if differs else None
 
 
 def _of_others(column: ColumnStatistics, rows: int, count: int, mean: float, deviation: float) -> tuple[float, float]:

@@ -36,7 +36,7 @@ def report_missing(
     if dropped := rows - len(split.train) - len(split.test):
         message = "rows without a value in column '{}' are not used".format("' or '".join(table.outcomes))
         warn("RowsDropped", message, private=f"{dropped} of {rows} in {file}")
-    counts = {each.name: int(is_missing(split.rows.columns[each.name]).sum()) for each in table.inputs}
+    counts = {each.name: np.count_nonzero(is_missing(split.rows.columns[each.name])) for each in table.inputs}
     if missing := ", ".join(f"{count} in '{name}'" for name, count in counts.items() if count):
         log(f"{file}: missing values in {rows} rows: {missing}")
     if sparse := ", ".join(

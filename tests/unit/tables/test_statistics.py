@@ -246,8 +246,8 @@ def test_a_value_is_counted_in_the_cell_between_whose_edges_it_lies(centre, widt
     grid = Grid(centre=centre, width=width)
     edges, spread = grid.edges, centre + width * np.random.default_rng(0).standard_cauchy(50_000)
     values = np.concatenate([edges, np.nextafter(edges, -np.inf), np.nextafter(edges, np.inf), spread, [-1e30, 1e30]])
-    below = np.sort(values).searchsorted(edges)
-    np.testing.assert_array_equal(grid.count(values), np.diff(below, prepend=0, append=len(values)))
+    expected = np.bincount(np.digitize(values, edges), minlength=len(edges) + 1)
+    np.testing.assert_array_equal(grid.count(np.sort(values)), expected)
 
 
 @pytest.mark.parametrize("min_count", [1, 2, 11, 50])

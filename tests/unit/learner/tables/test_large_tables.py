@@ -8,11 +8,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
+from metisfl.spec.table import TableSpec
 from metisfl.tables import preparation, threads
-from metisfl.tables.questions import CELLS, Grid
-from metisfl_learner.tables import digests
+from metisfl.tables.counted import Counted
+from metisfl.tables.questions import CELLS, Grid, Histograms, Moments, Ranges
+from metisfl_learner.tables import delimited, digests
 from metisfl_learner.tables.cells import Cells, plain_numbers
-from tests.unit.learner.tables.sites import category, context_for, text_file
+from tests.unit.learner.tables.sites import category, context_for, read, text_file
 
 MARKERS = ["", "NA", "-99"]
 TEXTS = [*MARKERS, "0", "-0.0", "1.5", "+2", "1e3", "1234", "1.234", ".5", "nan", "inf", "1e999", "0.30000000000000004"]
@@ -62,7 +64,38 @@ def test_a_grid_counts_as_a_search_among_its_edges(seed):
         near = grid.centre + deviation * chance.standard_cauchy(2000)
         values = np.concatenate([far, near, grid.edges, *(np.nextafter(grid.edges, to) for to in (-np.inf, np.inf))])
         expected = np.bincount(grid.edges.searchsorted(values, "right"), minlength=CELLS)
-        assert grid.count(values).tolist() == expected.tolist()
+        assert grid.count(np.sort(values)).tolist() == expected.tolist()
+
+
+def test_answers_do_not_depend_on_earlier_questions():
+    values = np.random.default_rng(0).normal(size=1000)
+    table = TableSpec.model_validate({"columns": [{"name": "n"}]})
+    counted = Counted(table, {"n": values.copy()}, np.arange(1000))
+    moments = Moments().answer(counted).wide
+    Histograms(grids={"n": Grid(centre=0, width=1)}).answer(counted)
+    lower, upper = np.sort(values)[[100, 300]]
+    assert Ranges(ranges={"n": [(lower, upper)]}).answer(counted).counts.sum() == 200
+    assert not Ranges(ranges={"n": [(upper, lower)]}).answer(counted).counts.any()
+    assert not Ranges(ranges={"n": [(lower, upper)]}, contributors={}).answer(counted).counts.any()
+    assert Moments().answer(counted).wide == moments
+    assert counted.columns["n"].tolist() == values.tolist()
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+@pytest.mark.parametrize("note", ["x", '"x,y"', '"x\n7,y"', "x\n"])
+def test_a_file_can_be_cut_into_pieces_anywhere(tmp_path, monkeypatch, end, note):
+    text = f"a,note\n1,x\n2,{note}\n3,x\n4,x".replace("\n", end)
+    for size in range(8, len(text) + 3):
+        monkeypatch.setattr(delimited, "_PIECE_BYTES", size)
+        for last in ("", end):
+            assert read(text_file(tmp_path, text + last), ["a"]) == {"a": [1, 2, 3, 4]}
+
+
+def test_a_byte_order_mark_within_a_file_is_refused_wherever_pieces_begin(tmp_path, monkeypatch):
+    for size in range(4, 20):
+        monkeypatch.setattr(delimited, "_PIECE_BYTES", size)
+        with pytest.raises(ValueError, match=r"row 4, column 'a'.*is not a number"):
+            read(text_file(tmp_path, "a,b\n1,1\n2,1\n\ufeff3,1\n4,1\n"), ["a"])
 
 
 def outcome(folder, text):
@@ -92,6 +125,8 @@ def test_threads_change_neither_results_nor_messages(tmp_path, monkeypatch, seed
     monkeypatch.setattr(threads, "LEAST_ROWS", 0)
     monkeypatch.setattr(threads, "usable_processors", lambda: 3)
     monkeypatch.setattr(preparation, "_BLOCK_ROWS", 16)
+    monkeypatch.setattr(digests, "_BLOCK_NUMBERS", 16)
+    monkeypatch.setattr(delimited, "_PIECE_BYTES", 300)
     assert outcome(tmp_path, text) == expected
 
 
