@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import sys
 from contextlib import suppress
 
 from metisfl import logs
@@ -17,9 +18,9 @@ from metisfl_simulation.workers.shared_memory import SharingConnection
 def main() -> None:
     logs.configure("text", os.environ.get(LearnerVariable.LOG_LEVEL, "WARNING").upper())
     keep_chunk_memory(one_arena=False)
-    with suppress(AttributeError, OSError):
+    with suppress(OSError):
         # Otherwise, a worker that gets a job takes the driver's core at once, and the others wait for theirs.
-        if os.sched_getscheduler(0) == os.SCHED_OTHER:
+        if sys.platform == "linux" and os.sched_getscheduler(0) == os.SCHED_OTHER:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     with connection_to_parent() as connection, suppress(EOFError, BrokenPipeError):
         driver = SharingConnection(connection)
