@@ -14,7 +14,7 @@ from typing import Any
 import grpc
 
 from metisfl_controller.security.gate import Gate, NotAdmittedError
-from metisfl_controller.server.calls import Context, abort, first_message
+from metisfl_controller.server.calls import Context, Received, abort, first_message
 
 MAX_CALLS = 16
 """Maximum for a learner. It normally has three, and for some time those of broken connections."""
@@ -54,7 +54,8 @@ class CallLimits:
         return self.stream(serve)
 
     def stream(self, handler: StreamHandler) -> StreamHandler:
-        async def serve(messages: Messages, context: Context) -> None:
+        async def serve(_: Messages, context: Context) -> None:
+            messages = Received(context)
             try:
                 learner = self._gate.caller(context)
             except NotAdmittedError as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import NoReturn, TypeAlias, TypeVar
+from typing import Any, NoReturn, Self, TypeAlias, TypeVar
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -23,6 +23,22 @@ is closed after this time, because many proxies close connections that are idle 
 M = TypeVar("M")
 
 Context: TypeAlias = grpc.aio.ServicerContext
+
+
+class Received:
+    """The messages of a call. gRPC's own iterator keeps each message until the next one arrives, so every idle learner
+    would occupy the memory of its last attached upload."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        if (message := await self._context.read()) is grpc.aio.EOF:
+            raise StopAsyncIteration
+        return message
 
 
 async def first_message(messages: AsyncIterator[M], context: Context, seconds: float = STALLED_SECONDS) -> M:

@@ -44,6 +44,7 @@ class Servicer:
         self._gate = gate
         self._audit = audit
         self._attaching = asyncio.Semaphore(AT_A_TIME)
+        self._last_layout: Layout | None = None
 
     # ---- Join and Leave
 
@@ -112,12 +113,18 @@ class Servicer:
         if len(ready.held_tasks) > MAX_HELD_TASKS:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
         try:
-            layout, unsent = Layout.from_proto(ready.layout), UnsentTensors.from_proto(ready.unsent)
+            layout, unsent = self._layout_of(ready), UnsentTensors.from_proto(ready.unsent)
             return self._calls.ready(learner, ready, (layout, unsent, InputNames.from_proto(ready.input_names)))
         except LayoutError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"the learner's model: {error}")
         except StreamRefusedError as error:
             await abort(context, grpc.StatusCode.FAILED_PRECONDITION, str(error))
+
+    def _layout_of(self, ready: pb.Ready) -> Layout:
+        """Thousands of learners describe the same layout, so they share one object. Raises LayoutError."""
+        if self._last_layout is None or not self._last_layout.is_described_by(ready.layout):
+            self._last_layout = Layout.from_proto(ready.layout)
+        return self._last_layout
 
     async def _read(self, stream: TaskStream, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
         """Read the learner's messages. When this ends, the reason is put into the stream's outbox."""
