@@ -33,6 +33,11 @@ FANIN = {
     "second_round_of_all_seconds": 8.0,
     "round_seconds_median": 1.0,
     "bare_seconds_median": 0.6,
+    "milliseconds_per_learner": {
+        "participants": {"controller_cpu": 1.1, "load_cpu": 0.5},
+        "first_of_all": {"controller_cpu": 3.0, "load_cpu": 2.0},
+        "second_of_all": {"controller_cpu": 1.3, "load_cpu": 0.7},
+    },
 }
 LARGE = {
     "model_bytes": 40_000_000,
@@ -63,6 +68,9 @@ def test_figures_come_from_the_files(tmp_path: Path) -> None:
 
     assert all(figure in text for figure in ("93 % of the rate", "30 GB/s", "the share is 41 %"))
     assert row(text, "Round of 1,000 learners")[1] == "1 s"
+    per_learner = "CPU time per learner, with 1,000 learners and 10,000 learners"
+    assert row(text, f"Controller's {per_learner}")[1] == "1.1 ms and 1.3 ms"
+    assert row(text, f"Load's {per_learner}")[1] == "500 µs and 700 µs"
     assert row(text, "Float32")[1:] == ["1 GB/s", "6 GB/s", "800 ms"]
 
 
