@@ -50,6 +50,7 @@ _FROM_MACHINE_OR_FILES = {
     "ScriptRestarted",
     "SheetIgnored",
     "SplitChanged",  # tells that the table has changed, without which the reported ε would be too low
+    "TableNotCompared",
     "TableNotCounted",
 }
 _FROM_WHAT_IS_SENT_ANYWAY = {

@@ -88,6 +88,8 @@ class ProblemReason(StrEnum):
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """Some learners were missing when the analyses began, so the result lacks their rows."""
+    TABLE_NOT_COMPARED = "TableNotCompared"
+    """A site has restarted during the analyses without a record of its rows. Results are wrong if they differ."""
     ROWS_REPEATED = "RowsRepeated"
     """Several learners read the same path, so its rows may count several times."""
 

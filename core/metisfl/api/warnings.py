@@ -155,6 +155,8 @@ class WarningReason(StrEnum):
     SPLIT_CHANGED = "SplitChanged"
     """A site's table or its split has changed during a run, so the model may have been trained on held-out rows.
     With private metrics, rows may also have paid for both training and evaluation."""
+    TABLE_NOT_COMPARED = "TableNotCompared"
+    """A site has restarted during the analyses without a record of its rows. Results are wrong if they differ."""
     SPLIT_ONE_SIDED = "SplitOneSided"
     """A site's table is so small that none of its rows is held out, or all are."""
     EVALUATOR_ROWS = "EvaluatorRows"

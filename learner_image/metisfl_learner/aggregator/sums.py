@@ -111,10 +111,12 @@ class GroupAnalyses(_GroupSums):
     def answer(self, question: str) -> Summands:
         if isinstance(asked := read_asked(question), Census):
             return self._census.as_one_site(self._group_census())
-        return asked.with_sites(self._total(question, asked.shape), sites.as_one_site)
+        total = self._total(question, asked.shape)
+        self._forward_warnings()
+        return asked.with_sites(total, sites.as_one_site)
 
     def _group_census(self) -> Summands:
         if self._counted is None:
             self._counted = self._total(Census().to_json(), self._census.shape)
-            self._forward_warnings()  # Only here, which saves a request in each step.
+            self._forward_warnings()
         return self._counted

@@ -200,7 +200,13 @@ class TableAccess:
             self.group.add(split)
         remembered = digest_file(self.splitting, self.declaration + self.analyses)
         analysed = AnalysedRows(
-            self.analyses, spec, split, WholeFile(whole, contents), masked=self.masked, digest_file=remembered
+            self.analyses,
+            spec,
+            split,
+            WholeFile(whole, contents),
+            masked=self.masked,
+            warn=warn,
+            digest_file=remembered,
         )
         raise StatisticsNeeded(analysed, analysed.used_rows)
 

@@ -25,6 +25,7 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
@@ -123,6 +124,7 @@ class AnalysedRows:
         file: WholeFile,
         *,
         masked: bool,
+        warn: Warn,
         digest_file: Path | None = None,
     ) -> None:
         entries = read_analyses(analyses)
@@ -135,7 +137,9 @@ class AnalysedRows:
         self._whole = self._own if file.split is split else _Selection(file.split, entries, table)
         self._digests = file.contents, None if table.person is None else file.split.rows.digests
         self._columns, self.rows = self._own.columns, len(self._own.held_out)
-        self._digest_file = digest_file
+        self._digest_file, self._warn = digest_file, warn
+        self._can_compare = digest_file is not None and digest_file.exists()
+        """Whether the rows of the site's earlier answers are known: from the file, or since the census."""
         self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
         self._unknown_rows: dict[str, Exception] = {}
@@ -176,6 +180,7 @@ class AnalysedRows:
         """The results stay with the controller."""
 
     def _answer_census(self) -> Summands:
+        self._can_compare = True
         has_rows = [bool(each.used(self._rows(name)).any()) for name, each in self._analyses.items()]
         return self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
@@ -211,6 +216,12 @@ class AnalysedRows:
     def _check_unchanged(self) -> None:
         """After a restart with other rows, the steps would not fit together, and two totals would differ by the sums of
         the rows that have changed."""
+        if not self._can_compare:
+            self._warn(
+                "TableNotCompared",
+                "a site has restarted during the analyses without a record of its rows; if its table has changed, the "
+                "results mix both versions and are wrong, so create another federation",
+            )
         if (file := self._digest_file) is None:
             return
         digest = hashlib.sha256(self._own.held_out.data)

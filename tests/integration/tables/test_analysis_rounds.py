@@ -37,6 +37,7 @@ from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
+from metisfl_learner.tables.analysed_rows import AnalysedRows
 from metisfl_learner.user_code.worker import Worker
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_site_policy import entries, policy
@@ -247,6 +248,37 @@ async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_pa
         for column, result in (await get(api, "analyses")).items():
             assert_spread(result, range(3), column)
     assert len(opened) == 5
+
+
+async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path, hold):
+    async with federation_of(tmp_path, 2, study()) as (start, _):
+        start(0), start(1)
+        await asyncio.to_thread(HELD.wait, 60)
+    HOLD.clear()
+    for record in list(tmp_path.rglob("analysed-*")):
+        record.unlink()
+    async with federation_of(tmp_path, 2, study()) as (start, api):
+        await asyncio.gather(start(0, frame(0).assign(dose=lambda rows: rows.dose + 1)), start(1))
+        results, status = await get(api, "analyses"), await get(api, "federation")
+    (problem,) = results["dose"]["problems"]
+    assert problem["reason"] == "TableNotCompared"
+    assert "create another federation" in problem["message"]
+    assert {warning["learner"] for warning in status["warnings"]} == {"site-0", "site-1"}
+
+
+async def test_an_aggregator_passes_on_that_a_table_was_not_compared(tmp_path, monkeypatch):
+    check = AnalysedRows._check_unchanged
+
+    def after_a_restart(rows):
+        rows._can_compare = False
+        check(rows)
+
+    monkeypatch.setattr(AnalysedRows, "_check_unchanged", after_a_restart)
+    sites = [site(tmp_path, number) for number in range(3)]
+    async with running(tmp_path, sites[:2], sites[2], **study()) as (root, _, tasks):
+        await asyncio.gather(*tasks)
+        warnings = (await get(root, "/v1/federation"))["warnings"]
+    assert [each["reason"] for each in warnings if "/" in each["learner"]] == ["TableNotCompared"] * 2
 
 
 @pytest.mark.parametrize("changed", [False, True], ids=["same-rows", "changed-row"])

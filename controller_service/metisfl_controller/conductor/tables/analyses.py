@@ -29,7 +29,7 @@ from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum
 
 _CENSUS = Census().to_json()
-_OF_ALL_RESULTS = (ProblemReason.ANALYSES_INCOMPLETE, ProblemReason.ROWS_REPEATED)
+_OF_ALL_RESULTS = (ProblemReason.ANALYSES_INCOMPLETE, ProblemReason.ROWS_REPEATED, ProblemReason.TABLE_NOT_COMPARED)
 """Warnings of the federation that each result repeats, because results are passed on without the federation."""
 
 
@@ -135,8 +135,8 @@ class Analyses(SumsHost[Asked]):
                 break
             step = found
         found = self._with_sites(entry, found, await self._take_census())
-        warnings = (each for each in self._committed.warnings if each.reason in _OF_ALL_RESULTS)
-        shared = [Problem(reason=ProblemReason(each.reason), message=each.message) for each in warnings]
+        warnings = {each.reason: each.message for each in self._committed.warnings if each.reason in _OF_ALL_RESULTS}
+        shared = [Problem(reason=ProblemReason(reason), message=message) for reason, message in warnings.items()]
         found = found.model_copy(update={"problems": [*shared, *found.problems]})
         await self._committed.in_store(partial(write, result=found.model_dump_json(by_alias=True)))
         self.document = AnalysesDocument({**self.document.root, entry.name: found})
