@@ -16,18 +16,19 @@ FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
 _NOT_THE_USERS = {*FORK_SAFE, "metisfl", *sys.stdlib_module_names}
 _INSTALLED = {"site-packages", "dist-packages"}
 _ENVIRONMENT = {"environ", "environb", "putenv", "unsetenv", "load_dotenv"}
+_IMPORT_SYSTEM = {"sys.path", "sys.meta_path", "site.addsitedir", "importlib", "runpy", "__import__", "exec"}
 
 
 def early_imports(module: str, others: Iterable[str] = ()) -> list[str]:
     """The modules of FORK_SAFE that `module` imports, and `others`.
 
     Libraries read their environment variables when they are imported. The result is therefore empty if the user's code
-    may change a variable. Code of other installed packages, and code that `importlib` imports, is not examined.
+    may change a variable, or may import code that is not found here. Other installed packages are not examined.
     """
     if _package(module) in FORK_SAFE:
         return [module, *others]
     code = _users_code(module)
-    if any(map(_may_change_variables, code.values())):
+    if any(_may_change_variables(each) or _may_import_other_code(each) for each in code.values()):
         return []
     imported = _imports(code[module].body, "") if module in code else ()
     return [*(name for name, _ in imported if _package(name) in FORK_SAFE), *others]
@@ -84,3 +85,11 @@ def _may_change_variables(code: ast.Module) -> bool:
     }
     names = (getattr(node, field, "") for node in set(ast.walk(code)) - only_read for field in ("id", "attr", "name"))
     return any(name in _ENVIRONMENT for name in names)
+
+
+def _may_import_other_code(code: ast.Module) -> bool:
+    """Whether it changes where modules are searched, or runs code without an import statement."""
+    used = {ast.unparse(node) for node in ast.walk(code) if isinstance(node, ast.Name | ast.Attribute)}
+    for source, members in _imports(ast.walk(code), ""):
+        used |= {_package(source), *(f"{source}.{member}" for member in members)}
+    return not used.isdisjoint(_IMPORT_SYSTEM)

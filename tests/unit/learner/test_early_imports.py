@@ -31,6 +31,11 @@ def imported(tmp_path, monkeypatch):
         "import os\nconfigure(os.environ)",
         "import os\nos.putenv('A', '1')",
         "from os import environ as variables",
+        "import sys\nsys.path.insert(0, 'src')\nimport prelude",
+        "from sys import path",
+        "import site\nsite.addsitedir('src')",
+        "from importlib.util import spec_from_file_location",
+        "exec(open('prelude.py').read())",
         "import dotenv\ndotenv.load_dotenv()",
     ],
 )
@@ -59,6 +64,7 @@ def test_nothing_is_imported_if_another_module_of_the_user_changes_a_variable(im
         "# os.environ['A'] = '1'",
         "import cycle, broken, absent, pytest\nfrom ... import beyond",
         "from cycle import unused",
+        "import os, sys\nsite = os.path.basename(sys.argv[0])",
     ],
 )
 def test_safe_libraries_are_imported_otherwise(imported, source):
