@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 __all__ = ["RunError", "RunResult", "__version__", "read_model", "run", "simulate", "submit"]
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 if original_is_installed():
     raise ImportError(MIXED)
