@@ -183,9 +183,9 @@ def prepare(
 
     `first`: False if this thread has already prepared a learner with the same parameters, as in a simulation. Limiting
     threads and trying a batch then are not repeated, because they can take longer than a task.
-    `kept`: an instance as its constructor has left it with this context, to be used instead of a new one.
+    `kept`: an instance that has loaded the client of this context, to be used instead of a new one.
     """
-    learner = construct(entrypoint, learner_class if kept is None else lambda _: kept, context)
+    learner = construct(entrypoint, learner_class, context) if kept is None else kept
     try:
         # By default, libraries use one thread per core. OpenMP has a separate limit for each thread, so this must run
         # in the learner's thread.

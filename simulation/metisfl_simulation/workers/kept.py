@@ -6,8 +6,8 @@ same result each time, and if that result can be restored. All three are checked
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -22,6 +22,9 @@ from metisfl_learner.snapshots import GLOBAL_GENERATORS, Snapshot, SnapshotError
 
 _OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
+
+_UNUSUAL_SEED = 0xB7E4_92D1
+"""If `load_client` chose the seed that a generator already has, such as the partition, that would not be noticed."""
 
 
 class NotKeptError(Exception):
@@ -51,10 +54,14 @@ class KeptLearner:
     """`new_context`: makes one of any client of the group. Raises NotKeptError."""
 
     def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
-        values, states = _without_weights(learner_class, new_context())
-        self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
-        # The two constructors began with different states, so equal ones show that they seed the generator.
-        self._seeded = {each: state for each in GLOBAL_GENERATORS if (state := each.get_state()) in states}
+        with ExitStack() as restore:
+            # Otherwise, a learner that is not kept would draw the same numbers in all workers.
+            for each in GLOBAL_GENERATORS:
+                restore.callback(each.set_state, each.get_state())
+            values, states = _without_weights(learner_class, new_context())
+            self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
+            # The two constructors began with different states, so equal ones show that they seed the generator.
+            self._seeded = {each: state for each in GLOBAL_GENERATORS if (state := each.get_state()) in states}
         self._unseeded = [each for each in GLOBAL_GENERATORS if each not in self._seeded]
         if differing := [path for path, value in values.items() if self._snapshot.values.get(path) != value]:
             raise NotKeptError(f"{differing[0]} differs between new instances; seed it, or set it in load_client()")
@@ -70,19 +77,29 @@ class KeptLearner:
         for generator, state in self._seeded.items():
             generator.set_state(state)
         for generator in self._unseeded:
-            generator.seed(client.partition.index)
+            generator.seed(self._client_seed)
         return self._learner, self._context
 
-    def begin_round(self, round: int) -> None:
-        """Call it after `load_client`. Generators that the learner has not touched must not repeat in each round."""
-        seed = int(np.random.SeedSequence([round, self._context.partition.index]).generate_state(1)[0])
+    @contextmanager
+    def before_round(self, round: int) -> Iterator[None]:
+        """Enter this right after `load_client`. Generators that it has not touched must not repeat in each round. They
+        are seeded at the end, because the first try in a worker may draw numbers."""
+        untouched = []
         for generator in self._unseeded:
             state = generator.get_state()
-            generator.seed(self._context.partition.index)
+            generator.seed(self._client_seed)
             if generator.get_state() == state:
-                generator.seed(seed)
+                untouched.append(generator)
             else:
                 generator.set_state(state)
+        yield
+        seed = int(np.random.SeedSequence([round, self._context.partition.index]).generate_state(1)[0])
+        for generator in untouched:
+            generator.seed(seed)
+
+    @property
+    def _client_seed(self) -> int:
+        return self._context.partition.index ^ _UNUSUAL_SEED
 
 
 def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[object]]:

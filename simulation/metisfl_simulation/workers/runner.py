@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,7 +29,7 @@ from metisfl_learner.terms import Terms
 from metisfl_learner.updates.results import ReceivedModel, Result
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.checks import Description, LearnerError
-from metisfl_learner.user_code.loading import load_class
+from metisfl_learner.user_code.loading import construct, load_class
 from metisfl_simulation.states import StateDirectories, read_state
 from metisfl_simulation.workers import jobs
 from metisfl_simulation.workers.kept import KeptLearner, NotKeptError
@@ -130,12 +130,10 @@ class Runner:
 
     def _execute(self, job: jobs.Execute) -> jobs.Executed:
         began, done, task = time.perf_counter(), jobs.Executed(failures=job.failures), job.task
-        with self._created(job.learner, job.state, reuses=True) as prepared:
+        with self._created(job.learner, job.state, reuses=True, round=task.round) as prepared:
             if task.without_ties or job.initial_weights:
                 prepared = replace(prepared, without_ties=task.without_ties, untrained=job.initial_weights)
             prepared.context.warnings.round = task.round
-            if isinstance(kept := self._kept.get(job.learner.rpartition("-")[0]), KeptLearner):
-                kept.begin_round(task.round)
             self._load_frozen(prepared, task)
             done.setup_seconds = time.perf_counter() - began
             pays = task.HasField("privacy") and not job.train
@@ -184,19 +182,24 @@ class Runner:
 
     @contextmanager
     def _created(
-        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False
+        self, learner: str, state: jobs.State, *, noise: bool = True, reuses: bool = False, round: int | None = None
     ) -> Iterator[PreparedLearner]:
         """A learner with these files in its state directory. Without `noise`, it trains without differential privacy,
-        and its results must not leave the worker. `reuses`: it may be the group's kept instance. Raises FatalError."""
+        and its results must not leave the worker. `reuses`: it may be the group's kept instance. `round`: that of
+        its task, if it gets one. Raises FatalError."""
         self._learner, entrypoint = learner, self._spec.learner.entrypoint
         terms = self._terms_of(learner) if noise else replace(self._terms_of(learner), differential_privacy=None)
         with self._directories.containing(state) as folder:
-            learner_class, context, kept = load_class(entrypoint), local_context(terms, {}, folder), None
+            learner_class, context, loaded = load_class(entrypoint), local_context(terms, {}, folder), None
             if reuses and issubclass(learner_class, Reusable):
-                kept, context = self._reused(learner_class, terms, context)
-            tried = (learner.rpartition("-")[0], context.private_training)
+                loaded, context = self._reused(learner_class, terms, context)
+            group = learner.rpartition("-")[0]
+            tried, kept = (group, context.private_training), self._kept.get(group)
             first = tried not in self._tried or context.parameters.get("threads") != self._threads
-            prepared = execution.prepare(entrypoint, learner_class, context, terms.transport, first=first, kept=kept)
+            with kept.before_round(round) if round is not None and isinstance(kept, KeptLearner) else nullcontext():
+                prepared = execution.prepare(
+                    entrypoint, learner_class, context, terms.transport, first=first, kept=loaded
+                )
             self._tried.add(tried)
             self._threads = context.parameters.get("threads")
             yield prepared
@@ -204,13 +207,14 @@ class Runner:
     def _reused(
         self, learner_class: type[Learner], terms: Terms, client: LearnerContext
     ) -> tuple[Learner | None, LearnerContext]:
-        """The group's instance with its context, or else None and the client's context."""
+        """The group's instance after `load_client` with its context, or else None and the client's context."""
         group = client.learner_id.rpartition("-")[0]
         try:
             if group not in self._kept:
                 self._kept[group] = KeptLearner(learner_class, lambda: local_context(terms, {}))
             if isinstance(kept := self._kept[group], KeptLearner):
-                return kept.for_client(client)
+                learner, context = kept.for_client(client)
+                return construct(self._spec.learner.entrypoint, lambda _: learner, context), context
         except NotKeptError as error:
             self._kept[group] = kept = str(error)
         problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"

@@ -332,6 +332,52 @@ def test_a_generator_that_load_client_has_used_continues(tmp_path):
     assert {upload for *_, upload, _ in answers(tmp_path / "kept", NoisyFromSeed)[1:]} == {expected}
 
 
+class NoisyFromPartition(Noisy):
+    def load_client(self):
+        super().load_client()
+        np.random.seed(self.context.partition.index)
+
+
+def test_a_seed_of_load_client_holds_if_it_is_the_partition(tmp_path):
+    seeds = {"a-0": 0, "a-1": 1, "a-2": 2, "b-0": 3}
+    expected = [np.random.RandomState(seeds[client]).normal(size=2).astype(np.float32).tobytes() for _, client in TASKS]
+    assert [upload for *_, upload, _ in answers(tmp_path / "kept", NoisyFromPartition)[1:]] == expected
+
+
+class DrawsWeights(Noisy):
+    def initial_weights(self):
+        return {"w": 0 * np.random.random(2).astype(np.float32)}
+
+
+class DrawsInFirstTry(Noisy):
+    def check_one_batch(self):
+        np.random.random()
+
+
+@pytest.mark.parametrize("kind", [DrawsWeights, DrawsInFirstTry])
+def test_numbers_that_are_drawn_after_load_client_do_not_change_those_of_a_round(tmp_path, kind):
+    def rounds(kind):
+        worker, _, model = introduced(tmp_path / kind.__name__, kind)
+        sent = [jobs.Execute("b-0", task_of(round), {}, evaluate=True, train=True) for round in (1, 2)]
+        return [outcome(worker.run(job, model)) for job in sent]
+
+    assert rounds(kind) == rounds(Noisy)
+
+
+class NoisyAndLocked(Noisy):
+    def __init__(self, context):
+        super().__init__(context)
+        self.lock = threading.Lock()
+
+
+def test_a_learner_that_cannot_be_kept_draws_the_numbers_of_its_worker(tmp_path):
+    worker, _, model = introduced(tmp_path / "kept", NoisyAndLocked)
+    np.random.seed(77)
+    for client, expected in zip(("a-0", "b-0"), np.random.RandomState(77).normal(size=(2, 2)), strict=True):
+        *_, upload, _ = outcome(worker.run(jobs.Execute(client, task_of(1), {}, evaluate=True, train=True), model))
+        assert upload == expected.astype(np.float32).tobytes()
+
+
 @pytest.mark.parametrize(("seconds", "count"), [(0, 1), (np.inf, 3)])
 def test_jobs_that_are_sent_together_have_their_own_results(tmp_path, seconds, count):
     worker, _, model = introduced(tmp_path / "kept", Untidy)
