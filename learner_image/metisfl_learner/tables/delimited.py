@@ -25,6 +25,7 @@ from metisfl_learner.tables.options import PREFIX
 _SEPARATORS = ",;\t|"
 _HEAD_BYTES = 1 << 20
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
+_LONE_RETURN = re.compile(rb"\r(?!\n)")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
 _BLOCK_BYTES_OF_COLUMN, _NARROW = 10 << 10, 50
 _LARGEST_BLOCK_BYTES = 4 << 20
@@ -151,6 +152,8 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
     # Arrow accepts a quote that is not closed properly, and takes the following rows for a part of the cell.
     has_quoted_rows = quotes_end > _HEAD_BYTES or len(content[:quotes_end].splitlines()) > skipped
     if has_quoted_rows and skipped + table.num_rows != content.count(b"\n") + (not content.endswith(b"\n")):
+        return None
+    if has_quoted_rows and b"\r" in content and _LONE_RETURN.search(content):  # These line ends were not counted.
         return None
     return [Cells(column) for column in table.columns]
 

@@ -98,6 +98,15 @@ def test_a_byte_order_mark_within_a_file_is_refused_wherever_pieces_begin(tmp_pa
             read(text_file(tmp_path, "a,b\n1,1\n2,1\n\ufeff3,1\n4,1\n"), ["a"])
 
 
+@pytest.mark.parametrize("rows", ['1,"x\n2,"y\n3,z\r4,z\n', '1,"x\r2,"y\n3,z\n4,z\n'])
+def test_mixed_line_ends_do_not_hide_a_row_within_an_open_quote(tmp_path, rows):
+    with pytest.raises(ValueError, match="row 2 has a quotation mark that is not closed"):
+        read(text_file(tmp_path, f"a,note\n{rows}"), ["a"])
+    assert read(text_file(tmp_path, "a,note\n" + rows.replace("x", 'x"').replace("y", 'y"')), ["a"]) == {
+        "a": [1, 2, 3, 4]
+    }
+
+
 def outcome(folder, text):
     """The arrays after the statistics, or the message."""
     columns = [{"name": name} for name in "abc"] + [category("d", "x", "y")]
