@@ -31,6 +31,9 @@ from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
 from metisfl_learner.tables.splitting import Splitting
 
+_LATE = "late"
+"""Marks a record of rows that was made after earlier answers. The site may stop again before its warning arrives."""
+
 
 class AnalysisCodeError(ConfidentialError, ValueError):
     """The code of an analysis has raised an exception, whose text may quote the site's rows."""
@@ -64,6 +67,14 @@ class _Selection:
         held_out[split.counted] = False
         self.held_out = held_out[kept]
         self._persons = persons
+
+    def digests(self) -> list[str]:
+        """One of the values, and one of the persons to whom they belong."""
+        digest = hashlib.sha256(self.held_out.data)
+        for values in (*self.columns.values(), *self.selected.values()):
+            digest.update(np.ascontiguousarray(values).data)
+        persons = b"" if self._persons is None else self._persons[self.kept].tobytes()
+        return [digest.hexdigest(), hashlib.sha256(persons).hexdigest()]
 
     def rows(self, analysis: Analysis) -> Rows:
         where = analysis.spec.where
@@ -138,8 +149,7 @@ class AnalysedRows:
         self._digests = file.contents, None if table.person is None else file.split.rows.digests
         self._columns, self.rows = self._own.columns, len(self._own.held_out)
         self._digest_file, self._warn = digest_file, warn
-        self._can_compare = digest_file is not None and digest_file.exists()
-        """Whether the rows of the site's earlier answers are known: from the file, or since the census."""
+        self._has_answered_census = False
         self._sources = recipe_of(table).sources
         self._used_rows: UsedRows | None = None
         self._unknown_rows: dict[str, Exception] = {}
@@ -180,7 +190,7 @@ class AnalysedRows:
         """The results stay with the controller."""
 
     def _answer_census(self) -> Summands:
-        self._can_compare = True
+        self._has_answered_census = True
         has_rows = [bool(each.used(self._rows(name)).any()) for name, each in self._analyses.items()]
         return self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
@@ -197,7 +207,9 @@ class AnalysedRows:
                     "learner for an analysis with heterogeneity or site intercepts"
                 )
             analysis.check(rows, self._min_count)
-            self._check_unchanged()
+            if self._current is None:
+                # A group that has lost its state takes its census again, in the middle of an analysis.
+                self._check_unchanged(is_beginning=self._has_answered_census and step.step == 1)
             self._current = step.analysis, rows, Sizes(self.rows, int(analysis.used(rows).sum()))
         _, rows, sizes = self._current
         return step.answer(analysis.contribute(rows, step.question), sizes)
@@ -213,27 +225,26 @@ class AnalysedRows:
     def _rows(self, analysis: str) -> Rows:
         return self._own.rows(self._analyses[analysis])
 
-    def _check_unchanged(self) -> None:
+    def _check_unchanged(self, *, is_beginning: bool) -> None:
         """After a restart with other rows, the steps would not fit together, and two totals would differ by the sums of
         the rows that have changed."""
-        if not self._can_compare:
+        is_late = not is_beginning
+        if (file := self._digest_file) is not None:
+            digests = self._own.digests()
+            if not file.exists():
+                write_text(file, " ".join([*digests, _LATE] if is_late else digests))
+            record = file.read_text(encoding="utf-8").split()
+            if record[:2] not in (digests, digests[:1]):  # Release 0.3.0 records only the first one.
+                raise AnalysisError(
+                    "the site's table has changed since its first answer; restore it, or create another federation"
+                )
+            is_late = _LATE in record
+        if is_late:
             self._warn(
                 "TableNotCompared",
                 "a site has restarted during the analyses without a record of its rows; if its table has changed, the "
                 "results mix both versions and are wrong, so create another federation",
             )
-        if (file := self._digest_file) is None:
-            return
-        digest = hashlib.sha256(self._own.held_out.data)
-        for values in (*self._columns.values(), *self._own.selected.values()):
-            digest.update(np.ascontiguousarray(values).data)
-        if not file.exists():
-            write_text(file, digest.hexdigest())
-        elif file.read_text(encoding="utf-8") != digest.hexdigest():
-            raise AnalysisError(
-                "the site's table has changed since its first answer; restore it, or create another federation"
-            )
-        self._digest_file = None
 
 
 def digest_file(splitting: Splitting, declaration: str) -> Path | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import json
+import shutil
 import sqlite3
 import tarfile
 import threading
@@ -37,7 +38,6 @@ from metisfl_learner.privacy.masking import Masks
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
-from metisfl_learner.tables.analysed_rows import AnalysedRows
 from metisfl_learner.user_code.worker import Worker
 from tests.integration.in_process import controller, federation, learn
 from tests.integration.sending.test_site_policy import entries, policy
@@ -250,15 +250,21 @@ async def test_a_site_that_has_lost_its_prepared_keys_gets_a_new_exchange(tmp_pa
     assert len(opened) == 5
 
 
-async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path, hold):
+@pytest.mark.parametrize("stops_again", [False, True])
+async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path, hold, stops_again):
     async with federation_of(tmp_path, 2, study()) as (start, _):
         start(0), start(1)
         await asyncio.to_thread(HELD.wait, 60)
-    HOLD.clear()
     for record in list(tmp_path.rglob("analysed-*")):
         record.unlink()
+    changed = frame(0).assign(dose=lambda rows: rows.dose + 1)
+    if stops_again:
+        async with federation_of(tmp_path, 2, study()) as (start, _):
+            start(0, changed), start(1)
+            await until(lambda: len(list(tmp_path.rglob("analysed-*.sha256"))) == 2)
+    HOLD.clear()
     async with federation_of(tmp_path, 2, study()) as (start, api):
-        await asyncio.gather(start(0, frame(0).assign(dose=lambda rows: rows.dose + 1)), start(1))
+        await asyncio.gather(start(0, changed), start(1))
         results, status = await get(api, "analyses"), await get(api, "federation")
     (problem,) = results["dose"]["problems"]
     assert problem["reason"] == "TableNotCompared"
@@ -266,18 +272,18 @@ async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path,
     assert {warning["learner"] for warning in status["warnings"]} == {"site-0", "site-1"}
 
 
-async def test_an_aggregator_passes_on_that_a_table_was_not_compared(tmp_path, monkeypatch):
-    check = AnalysedRows._check_unchanged
-
-    def after_a_restart(rows):
-        rows._can_compare = False
-        check(rows)
-
-    monkeypatch.setattr(AnalysedRows, "_check_unchanged", after_a_restart)
+async def test_a_group_that_has_lost_its_state_says_that_its_tables_were_not_compared(tmp_path, hold):
     sites = [site(tmp_path, number) for number in range(3)]
+    async with running(tmp_path, sites[:2], sites[2], **study()):
+        await asyncio.to_thread(HELD.wait, 60)
+    HOLD.clear()
+    for name in ("group", "members"):
+        shutil.rmtree(tmp_path / name)
+    sites[0] = site(tmp_path, 0, frame(0).assign(dose=lambda rows: rows.dose + 1))
     async with running(tmp_path, sites[:2], sites[2], **study()) as (root, _, tasks):
         await asyncio.gather(*tasks)
-        warnings = (await get(root, "/v1/federation"))["warnings"]
+        results, warnings = await get(root, "/v1/analyses"), (await get(root, "/v1/federation"))["warnings"]
+    assert [each["reason"] for each in results["dose"]["problems"]] == ["TableNotCompared"]
     assert [each["reason"] for each in warnings if "/" in each["learner"]] == ["TableNotCompared"] * 2
 
 
@@ -303,6 +309,27 @@ async def test_a_restarted_controller_asks_the_stored_question_of_the_same_sites
     else:
         assert_spread(results["dose"], range(2))
         assert [problem["reason"] for problem in results["dose"]["problems"]] == ["AnalysesIncomplete"]
+
+
+@pytest.mark.parametrize("change", ["person", "earlier record"])
+async def test_a_restarted_site_compares_its_persons_if_it_has_recorded_them(tmp_path, hold, change):
+    spec = study(table={"columns": COLUMNS, "person": "id"})
+    tables = [frame(number).assign(id=lambda rows: rows.index // 2) for number in range(2)]
+    async with federation_of(tmp_path, 2, spec) as (start, _):
+        start(0, tables[0]), start(1, tables[1])
+        await asyncio.to_thread(HELD.wait, 60)
+    HOLD.clear()
+    if change == "person":
+        tables[0].loc[4, "id"] = 3  # Both are on the same side of the split.
+    else:
+        for record in tmp_path.rglob("analysed-*"):
+            record.write_text(record.read_text()[:64])
+    async with federation_of(tmp_path, 2, spec) as (start, api):
+        await asyncio.gather(start(0, tables[0]), start(1, tables[1]))
+        if change == "person":
+            assert "site-0: the site's table has changed" in (await get(api, "federation"))["message"]
+        else:
+            assert_spread((await get(api, "analyses"))["dose"], range(2))
 
 
 async def test_an_analysis_that_fails_quotes_no_row_and_the_others_have_their_results(tmp_path):
