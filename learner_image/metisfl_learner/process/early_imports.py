@@ -9,6 +9,7 @@ from contextlib import suppress
 from importlib.machinery import PathFinder
 from importlib.util import resolve_name
 from pathlib import Path
+from pkgutil import iter_modules
 
 FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
 """Packages that are known not to start threads when they are imported."""
@@ -16,7 +17,17 @@ FORK_SAFE = ("numpy", "scipy", "sklearn", "torch", "metisfl_learner")
 _NOT_THE_USERS = {*FORK_SAFE, "metisfl", *sys.stdlib_module_names}
 _INSTALLED = {"site-packages", "dist-packages"}
 _ENVIRONMENT = {"environ", "environb", "putenv", "unsetenv", "load_dotenv"}
-_IMPORT_SYSTEM = {"sys.path", "sys.meta_path", "site.addsitedir", "importlib", "runpy", "__import__", "exec"}
+_IMPORT_SYSTEM = {
+    "sys.path",
+    "sys.meta_path",
+    "sys.*",
+    "site.*",
+    "site.addsitedir",
+    "importlib",
+    "runpy",
+    "__import__",
+    "exec",
+}
 
 
 def early_imports(module: str, others: Iterable[str] = ()) -> list[str]:
@@ -27,7 +38,10 @@ def early_imports(module: str, others: Iterable[str] = ()) -> list[str]:
     """
     if _package(module) in FORK_SAFE:
         return [module, *others]
-    code = _users_code(module)
+    try:
+        code = _users_code(module)
+    except (OSError, ImportError):
+        return []
     if any(_may_change_variables(each) or _may_import_other_code(each) for each in code.values()):
         return []
     imported = _imports(code[module].body, "") if module in code else ()
@@ -39,7 +53,10 @@ def _package(module: str) -> str:
 
 
 def _users_code(module: str) -> dict[str, ast.Module]:
-    """The module, its parents, and whatever these import from its own package or from folders of the user."""
+    """The module, its parents, and whatever these import from its own package or from folders of the user.
+
+    Raises OSError or ImportError if one of them has no source file, for example in an archive.
+    """
     code, seen, waiting = {}, {""}, [module]
     while waiting:
         if (name := waiting.pop()) in seen or _package(name) in _NOT_THE_USERS:
@@ -47,21 +64,34 @@ def _users_code(module: str) -> dict[str, ast.Module]:
         seen.add(name)
         waiting.append(parent := name.rpartition(".")[0])
         if (file := _file(name)) and (_package(name) == _package(module) or _INSTALLED.isdisjoint(file.parts)):
-            # The learner reports a module that cannot be read.
-            with suppress(OSError, SyntaxError, ValueError):
+            if file.suffix != ".py":
+                raise ImportError(f"{file} is compiled")
+            # The learner reports a module that cannot be parsed.
+            with suppress(SyntaxError, ValueError):
                 code[name] = ast.parse(file.read_bytes())
                 for source, members in _imports(ast.walk(code[name]), name if file.stem == "__init__" else parent):
                     waiting += [source, *(f"{source}.{member}" for member in members)]
+                    waiting += _submodules(source) if "*" in members else ()
     return code
 
 
+def _submodules(package: str) -> list[str]:
+    """A star imports those that `__all__` names."""
+    file = _file(package)
+    folders = [str(file.parent)] if file and file.stem == "__init__" else []
+    return [each.name for each in iter_modules(folders, f"{package}.")]
+
+
 def _file(module: str) -> Path | None:
-    path, file = sys.path, ""
-    for name in module.split("."):
-        if (spec := PathFinder.find_spec(name, path)) is None:
-            return None
-        path, file = list(spec.submodule_search_locations or ()), spec.origin or ""
-    return Path(file) if file.endswith(".py") else None
+    package, *names = module.split(".")
+    # A package that is installed as editable may have a finder of its own.
+    spec = next(
+        filter(None, (finder.find_spec(package, None) for finder in sys.meta_path if hasattr(finder, "find_spec"))),
+        None,
+    )
+    for name in names:
+        spec = spec and PathFinder.find_spec(name, list(spec.submodule_search_locations or ()))
+    return Path(spec.origin) if spec and spec.has_location and spec.origin else None
 
 
 def _imports(nodes: Iterable[ast.AST], package: str) -> Iterator[tuple[str, list[str]]]:
@@ -89,7 +119,12 @@ def _may_change_variables(code: ast.Module) -> bool:
 
 def _may_import_other_code(code: ast.Module) -> bool:
     """Whether it changes where modules are searched, or runs code without an import statement."""
-    used = {ast.unparse(node) for node in ast.walk(code) if isinstance(node, ast.Name | ast.Attribute)}
+    renamed = {node.asname: node.name for node in ast.walk(code) if isinstance(node, ast.alias)}
+    used = {node.id for node in ast.walk(code) if isinstance(node, ast.Name)}
+    for node in ast.walk(code):
+        if isinstance(node, ast.Attribute):
+            owner = getattr(node.value, "id", getattr(node.value, "attr", ""))
+            used.add(f"{renamed.get(owner, owner)}.{node.attr}")
     for source, members in _imports(ast.walk(code), ""):
         used |= {_package(source), *(f"{source}.{member}" for member in members)}
     return not used.isdisjoint(_IMPORT_SYSTEM)

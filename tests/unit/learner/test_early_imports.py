@@ -1,5 +1,11 @@
 """Libraries are imported ahead of a learner's module only if the user's code leaves their variables alone."""
 
+import py_compile
+import shutil
+import sys
+from importlib.machinery import PathFinder
+from types import SimpleNamespace
+
 import pytest
 
 from metisfl_learner.process.early_imports import early_imports
@@ -33,6 +39,9 @@ def imported(tmp_path, monkeypatch):
         "from os import environ as variables",
         "import sys\nsys.path.insert(0, 'src')\nimport prelude",
         "from sys import path",
+        "import sys as _sys\n_sys.path.append('src')",
+        "import os\nos.sys.path.append('src')",
+        "from sys import *\npath.append('src')",
         "import site\nsite.addsitedir('src')",
         "from importlib.util import spec_from_file_location",
         "exec(open('prelude.py').read())",
@@ -50,6 +59,7 @@ def test_nothing_is_imported_for_a_module_that_may_change_a_variable(imported, s
         ("import prelude", {"prelude.py": SETS}),
         ("from . import prelude", {"study/prelude.py": SETS}),
         ("from .deep.prelude import *", {"study/deep/prelude.py": SETS}),
+        ("from kit import *", {"kit/__init__.py": "__all__ = ['inner']", "kit/inner.py": SETS}),
         ("if True:\n    import kit", {"kit/__init__.py": "from .inner import x", "kit/inner.py": SETS}),
     ],
 )
@@ -70,3 +80,17 @@ def test_nothing_is_imported_if_another_module_of_the_user_changes_a_variable(im
 def test_safe_libraries_are_imported_otherwise(imported, source):
     others = {"cycle.py": "import study.main", "broken.py": "def", "unused.py": SETS}
     assert imported(source, others) == ["torch.nn", "metisfl_learner.tables"]
+
+
+@pytest.mark.parametrize("form", ["editable", "archive", "compiled"])
+def test_a_module_of_the_user_counts_in_any_form(imported, tmp_path, monkeypatch, form):
+    (folder := tmp_path / "elsewhere").mkdir()
+    (folder / "prelude.py").write_text(SETS)
+    if form == "editable":
+        finder = SimpleNamespace(find_spec=lambda name, *_: PathFinder.find_spec(name, [str(folder)]))
+        monkeypatch.setattr(sys, "meta_path", [*sys.meta_path, finder])
+    elif form == "archive":
+        monkeypatch.syspath_prepend(shutil.make_archive(str(folder), "zip", folder))
+    else:
+        py_compile.compile(str(folder / "prelude.py"), str(tmp_path / "prelude.pyc"))
+    assert imported("import prelude") == []
