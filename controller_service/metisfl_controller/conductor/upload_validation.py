@@ -12,6 +12,7 @@ from metisfl.secure_aggregation.keys import SIGNATURE_BYTES
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sections import MODEL_SECTION
 from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.conductor.accepted import AcceptedResults
 from metisfl_controller.conductor.background import Background
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.rounds import messages as m
@@ -43,13 +44,13 @@ class UploadValidator:
     encrypted_flaw: Callable[[str, Buffer], Awaitable[str | None]] | None = None
     """Set if training results are encrypted: see `Summation.flaw`. It replaces the search for values that are not
     finite."""
-    accepted: dict[TaskId, TrainingReport] = field(default_factory=dict)
+    accepted: AcceptedResults = field(default_factory=AcceptedResults)
     _phase_changed: asyncio.Event = field(default_factory=asyncio.Event)
     _closed: bool = False
 
     def uncommitted(self, learner: str) -> list[str]:
         """Accepted tasks of this learner that are not in a committed version yet."""
-        return [str(task) for task in self.accepted if task.learner == learner]
+        return [str(task) for task in self.accepted.tasks_of(learner)]
 
     def is_needed(self, task: TaskId) -> bool:
         """Whether an upload of this task counts, or may count later."""

@@ -7,7 +7,7 @@ folds of a round come after its beginning and before its commit.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Set
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
@@ -43,7 +43,7 @@ class Versions:
 
     engine: Engine
     uploads: Uploads
-    accepted: dict[TaskId, TrainingReport]
+    accepted: MutableMapping[TaskId, TrainingReport]
     committed: CommittedState
     serving: Serving
     metrics: ControllerMetrics
