@@ -34,19 +34,19 @@ class Attachments:
         self._held = b""
         """With codec Int4: the checksum of the model that the learner holds, unless its last download has failed."""
 
-    async def add_to(self, task: pb.Task) -> pb.Task | bytes:
-        """The message to send for a task."""
+    async def add_to(self, task: pb.Task) -> list[bytes]:
+        """Grants the task's upload, if possible. Returns what to append to the serialised task."""
         discarded = task.kind == pb.TASK_KIND_DISCARD and task.task_id == self._granted
         if discarded or task.kind in (pb.TASK_KIND_TRAIN, pb.TASK_KIND_WAIT):
             self.end_grant()
         if task.kind != pb.TASK_KIND_TRAIN:
-            return task
+            return []
         task.granted = self._grant(task.task_id)
         # The learner downloads its first model, and so measures how much of a deadline its line takes.
         measured, self._has_downloaded = self._has_downloaded, True
         model = self._model_for(task.model_version)
         # The memory for the attached model is that of the grant, which is not used until the model has arrived.
-        return await self._with_model(task, model) if task.granted and measured and not task.continues else task
+        return await self._pieces_of(model) if task.granted and measured and not task.continues else []
 
     def end_grant(self) -> None:
         self._conductor.uploads.end_grant(self._granted)
@@ -66,16 +66,16 @@ class Attachments:
             return served.held.step(version, before)
         return served.newest if served.newest is not None and served.newest.version == version else None
 
-    async def _with_model(self, task: pb.Task, model: Download | None) -> pb.Task | bytes:
+    async def _pieces_of(self, model: Download | None) -> list[bytes]:
         if model is None or model.nbytes > ATTACHED_BYTES:
-            return task
+            return []
         if self._learner.own_names:  # the attachment has the federation's names
-            return task
+            return []
         async with self._turn:
             await asyncio.sleep(0)
         try:
             attachment = await model.attachment()
         except RetiredError:
-            return task
+            return []
         self._conductor.metrics.sent(attachment.payload)
-        return b"".join((task.SerializeToString(), *attachment.pieces))
+        return attachment.pieces

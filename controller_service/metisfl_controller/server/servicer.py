@@ -25,6 +25,7 @@ from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.gate import Gate, NotAdmittedError
 from metisfl_controller.server.attachments import AT_A_TIME, Attachments
 from metisfl_controller.server.calls import Context, abort, admitted, first_message, holder, next_message
+from metisfl_controller.server.outbox import Outbox
 from metisfl_controller.state.records import DiskFailedError, StateError
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError
@@ -79,14 +80,15 @@ class Servicer:
     # ---- Tasks
 
     async def tasks(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> None:
-        stream = await self._open(messages, context)
+        outbox = Outbox(self._conductor.clock)
+        stream = await self._open(messages, context, outbox)
         reader = asyncio.ensure_future(self._read(stream, messages, context))
         attachments = (
             Attachments(self._conductor, stream.learner, self._attaching) if stream.learner.attachments else None
         )
         try:
-            while isinstance(item := await stream.outbox.get(), pb.Task):
-                await context.write(await attachments.add_to(item) if attachments else item)
+            while isinstance(item := await outbox.get(), pb.Task):
+                await context.write(await _message_for(item, outbox, attachments))
             match item:
                 case DisconnectedError():
                     return
@@ -104,7 +106,7 @@ class Servicer:
                 attachments.end_grant()
             self._calls.disconnect(stream)
 
-    async def _open(self, messages: AsyncIterator[pb.LearnerMessage], context: Context) -> TaskStream:
+    async def _open(self, messages: AsyncIterator[pb.LearnerMessage], context: Context, outbox: Outbox) -> TaskStream:
         first = await first_message(messages, context)
         if first.WhichOneof("message") != "ready":
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "the first message of Tasks must be Ready")
@@ -114,7 +116,7 @@ class Servicer:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"more than {MAX_HELD_TASKS} held tasks")
         try:
             layout, unsent = self._layout_of(ready), UnsentTensors.from_proto(ready.unsent)
-            return self._calls.ready(learner, ready, (layout, unsent, InputNames.from_proto(ready.input_names)))
+            return self._calls.ready(learner, ready, (layout, unsent, InputNames.from_proto(ready.input_names)), outbox)
         except LayoutError as error:
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, f"the learner's model: {error}")
         except StreamRefusedError as error:
@@ -231,3 +233,9 @@ class Servicer:
                     learner.last_seen = self._conductor.clock()
         except RetiredError as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
+
+
+async def _message_for(task: pb.Task, outbox: Outbox, attachments: Attachments | None) -> pb.Task | bytes:
+    pieces = await attachments.add_to(task) if attachments else []
+    outbox.deduct_wait(task)
+    return b"".join((task.SerializeToString(), *pieces)) if pieces else task

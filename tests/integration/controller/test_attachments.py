@@ -21,7 +21,9 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation import memory
+from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.server import upload_call
+from metisfl_controller.transfers.downloads import Download
 from metisfl_controller.transfers.uploads import Upload
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.connection import transfers
@@ -226,3 +228,35 @@ async def test_fetching_frozen_tensors_once_does_not_shorten_later_deadlines(
     async with in_process.controller(tmp_path, document) as endpoints:
         await in_process.learn(endpoints["grpc"], 0, Watching, tmp_path)
     assert left == pytest.approx({1: 3000, 2: 3600, 3: 3600}, abs=100)
+
+
+@pytest.mark.parametrize(
+    ("attachments", "queued", "left"), [(False, 3, [7, 7]), (True, 3, [7, 5]), (True, 9, [1, 0.001])]
+)
+async def test_a_deadline_is_the_time_that_is_left_when_the_task_is_sent(
+    training: Any,
+    stopped_clock: Any,
+    monkeypatch: pytest.MonkeyPatch,
+    attachments: bool,
+    queued: int,
+    left: list[float],
+) -> None:
+    """Each task waits in its queue, and the second one waits two more seconds for its model."""
+    send, attachment = Connections.send, Download.attachment
+
+    def send_behind_others(connections: Connections, learner: str, task: pb.Task) -> None:
+        send(connections, learner, task)
+        if task.kind == pb.TASK_KIND_TRAIN:
+            stopped_clock.advance(queued)
+
+    async def slow_attachment(model: Download) -> Any:
+        stopped_clock.advance(2)
+        return await attachment(model)
+
+    monkeypatch.setattr(Connections, "send", send_behind_others)
+    monkeypatch.setattr(Download, "attachment", slow_attachment)
+    protocol = {"synchronous": {"roundDeadlineSeconds": 10}}
+    async with training(attachments=attachments, arrays=SMALL, protocol=protocol) as (_, (player,), (first,)):
+        assert await outcome(player, whole_upload(player, first, SMALL["w"] + 1)) == pb.OUTCOME_ACCEPTED
+        second = await player.task("TRAIN")
+        assert [first.deadline_seconds, second.deadline_seconds] == pytest.approx(left, abs=1e-5)
