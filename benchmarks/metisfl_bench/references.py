@@ -59,7 +59,7 @@ class Exchange:
 
 
 def measure(reference: Reference, exchange: Exchange, directory: Path, seconds: float = 600.0) -> list[float]:
-    """Seconds of every cycle: all downloads, then all uploads. Raises BenchError."""
+    """Seconds of every cycle of all downloads and uploads. Raises BenchError."""
     program, argument = ["-m", f"metisfl_bench.{reference}"], json.dumps(asdict(exchange))
     configuration = directory / "openssl.cnf"
     configuration.write_text(_OPENSSL_CONFIGURATION)

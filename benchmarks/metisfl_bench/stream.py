@@ -7,7 +7,7 @@ import gc
 import json
 import sys
 import time
-from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,27 +21,29 @@ from metisfl.wire import rpc
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_bench.references import Exchange
 
-_DOWN, _UP = "/bench.Stream/Down", "/bench.Stream/Up"
+_CYCLES = "/bench.Stream/Cycles"
+
+
+async def _serve_learner(exchange: Exchange, everybody: asyncio.Barrier, _: object, context: Any) -> None:
+    """As in a round, a small model takes three messages, and no upload waits for the downloads of others."""
+    model = _messages(exchange.nbytes)
+    for _cycle in range(exchange.cycles):
+        await everybody.wait()
+        for message in model:
+            await context.write(message)
+        await _receive(context, exchange.nbytes)
+        await context.write(b"all")
+
+
+async def _receive(call: Any, missing: int) -> None:
+    while missing:
+        missing -= len(await call.read())
 
 
 async def _serve(exchange: Exchange) -> None:
-    async def down(requests: AsyncIterator[bytes], context: Any) -> None:
-        async for request in requests:
-            for message in _messages(int(request)):
-                await context.write(message)
-
-    async def up(messages: AsyncIterator[bytes], context: Any) -> None:
-        async for request in messages:
-            missing = int(request)
-            while missing:
-                missing -= len(await anext(messages))
-            await context.write(b"all")
-
     server = grpc.aio.server(options=rpc.SERVER_OPTIONS)
-    handlers = {
-        "Down": grpc.stream_stream_rpc_method_handler(down),
-        "Up": grpc.stream_stream_rpc_method_handler(up),
-    }
+    serve = partial(_serve_learner, exchange, asyncio.Barrier(exchange.count))
+    handlers = {"Cycles": grpc.stream_stream_rpc_method_handler(serve)}
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("bench.Stream", handlers),))
     if exchange.tls is None:
         port = server.add_insecure_port("127.0.0.1:0")
@@ -55,19 +57,12 @@ async def _serve(exchange: Exchange) -> None:
 
 async def _drive(port: str, exchange: Exchange) -> list[float]:
     channels = [_channel(f"127.0.0.1:{port}", exchange) for _ in range(exchange.count)]
-    downs = [channel.stream_stream(_DOWN)() for channel in channels]
-    ups = [channel.stream_stream(_UP)() for channel in channels]
-    size = str(exchange.nbytes).encode()
+    calls = [channel.stream_stream(_CYCLES)() for channel in channels]
+    update = _messages(exchange.nbytes)
 
-    async def down(call: Any) -> None:
-        await call.write(size)
-        missing = exchange.nbytes
-        while missing:
-            missing -= len(await call.read())
-
-    async def up(call: Any) -> None:
-        await call.write(size)
-        for message in _messages(exchange.nbytes):
+    async def cycle(call: Any) -> None:
+        await _receive(call, exchange.nbytes)
+        for message in update:
             await call.write(message)
         await call.read()
 
@@ -76,8 +71,7 @@ async def _drive(port: str, exchange: Exchange) -> list[float]:
     seconds = []
     for _ in range(exchange.cycles):
         started = time.perf_counter()
-        await asyncio.gather(*map(down, downs))
-        await asyncio.gather(*map(up, ups))
+        await asyncio.gather(*map(cycle, calls))
         seconds.append(time.perf_counter() - started)
     for channel in channels:
         await channel.close()
