@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from metisfl.analyses.course import Course
-from metisfl.analyses.sums import Step
+from metisfl.analyses.sums import Census, Step
 from metisfl.api.analyses import AnalysisResult
 from metisfl.display.formatting import size
 from metisfl.proto.v1 import controller_pb2 as pb
@@ -31,6 +31,7 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     masks = pb.SecureAggregation() if masked else None
     site = _site(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
+    site.answer(Census().to_json())  # Without it, the site would conclude that it has restarted.
     earlier: dict[str, AnalysisResult] = {}
     for entry in spec.analyses or ():
         began, sent, steps = time.monotonic(), 0, 0
