@@ -58,7 +58,7 @@ class Spread(Analysis):
         return Question(power=1, centre=0.0)
 
     def used(self, rows):
-        return rows.complete(self.columns[0])
+        return rows.complete(self.parameters.get("complete", self.columns[0]))
 
     def contribute(self, rows, question):
         values = rows[self.columns[0]][self.used(rows)]
@@ -270,6 +270,33 @@ async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path,
     assert problem["reason"] == "TableNotCompared"
     assert "create another federation" in problem["message"]
     assert {warning["learner"] for warning in status["warnings"]} == {"site-0", "site-1"}
+
+
+@pytest.mark.parametrize("masks", [{}, MASKS], ids=["clear", "masked"])
+async def test_an_error_in_the_choice_of_rows_does_not_stop_other_analyses(tmp_path, masks):
+    spec = study(spread("age", complete="typo"), spread("dose"), **masks)
+    async with federation_of(tmp_path, 3, spec) as (start, api):
+        await asyncio.gather(*map(start, range(3)))
+        results, status = await get(api, "analyses"), await get(api, "federation")
+    assert list(results) == ["dose"]
+    assert_spread(results["dose"], range(3))
+    assert results["dose"]["problems"] == []
+    assert "analysis age has no result" in status["message"]
+    assert "KeyError" in status["message"]
+
+
+async def test_analyses_that_begin_again_do_not_repeat_earlier_warnings(tmp_path, hold):
+    async with federation_of(tmp_path, 3, study(selection={"minLearners": 2})) as (start, api):
+        start(0), start(1)
+        await asyncio.to_thread(HELD.wait, 60)
+        assert [each["reason"] for each in (await get(api, "federation"))["warnings"]] == ["AnalysesIncomplete"]
+    HOLD.clear()
+    async with federation_of(tmp_path, 3, study(spread("dose"), spread("age"))) as (start, api):
+        await asyncio.gather(*map(start, range(3)))
+        results, status = await get(api, "analyses"), await get(api, "federation")
+    assert_spread(results["dose"], range(3))
+    assert results["dose"]["problems"] == []
+    assert [each["reason"] for each in status["warnings"]] == ["SettingsChanged"]
 
 
 async def test_a_group_that_has_lost_its_state_says_that_its_tables_were_not_compared(tmp_path, hold):

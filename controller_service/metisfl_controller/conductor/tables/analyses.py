@@ -80,6 +80,8 @@ class Analyses(SumsHost[Asked]):
         """Continue where an earlier controller has stopped, or begin. Raises StateError."""
         if (census := await self._committed.in_store(lambda: self._stored.resume(self._declaration))) is not None:
             self.rounds.sums[_CENSUS] = census
+        else:
+            self._withdraw_earlier_warnings()
         self.document = await self._committed.in_store(self._stored.results)
         self._begin(self._run)
 
@@ -186,6 +188,12 @@ class Analyses(SumsHost[Asked]):
             self._warn_of_repeated_rows()
             await self._committed.save_warnings()
             await self._committed.in_store(lambda: self._stored.write_census(self._declaration, stored))
+
+    def _withdraw_earlier_warnings(self) -> None:
+        """After a change of the spec, all results are computed again, and must not repeat what applied to the old."""
+        for each in self._committed.warnings:
+            if each.reason in (*_OF_ALL_RESULTS, WarningReason.ANALYSIS_PROBLEM):
+                self._committed.warnings.withdraw(each.reason, each.learner)
 
     def _warn_of_repeated_rows(self) -> None:
         if self._sharing and not self._plan().on_request:
