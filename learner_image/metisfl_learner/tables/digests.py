@@ -129,7 +129,7 @@ def _of_texts(cells: Cells, precision: Any) -> Digests:
     for pattern, replacement in _SPELLINGS:
         spelt = pc.replace_substring_regex(spelt, pattern, replacement)
     is_number = np.asarray(pc.match_substring_regex(spelt, _NUMBER))
-    digests[candidates[is_number]] = _of_numbers(_plain_numbers(spelt.filter(is_number)), precision)
+    digests[candidates[is_number]] = _of_numbers(_plain_numbers(spelt.filter(pa.array(is_number))), precision)
     return digests.take(positions)
 
 
