@@ -17,15 +17,18 @@ import pyarrow as pa
 import pyarrow.csv
 
 from metisfl.tables.threads import in_threads
+from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.cells import Cells, Request, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, shown
-from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings
+from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings, is_number
+from metisfl_learner.tables.numbers import MISSING_NUMBERS
 from metisfl_learner.tables.options import PREFIX
 
 _SEPARATORS = ",;\t|"
 _HEAD_BYTES = 1 << 20
 _CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19]")
 _LONE_RETURN = re.compile(rb"\r(?!\n)")
+_LINE = re.compile(r"[^\r\n]+")
 _DECIMAL_COMMA = re.compile(r"[-+]?\d+(,\d+)?")
 _BLOCK_BYTES_OF_COLUMN, _NARROW = 10 << 10, 50
 _LARGEST_BLOCK_BYTES = 4 << 20
@@ -53,7 +56,7 @@ def read_delimited(content: bytes, request: Request) -> Sheet:
     request.check(headings)
     columns = _regular_columns(content, separator, lines[skipped], len(headings))
     if columns is None:
-        columns = _irregular_columns(content, separator, skipped, headings)
+        columns = _irregular_columns(content, separator, skipped, headings, request.warn)
     rows = np.arange(len(columns[0].texts)) + skipped + 1
     return Sheet(headings, columns, rows, "." if separator == "," else None)
 
@@ -122,8 +125,10 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
 
     `content` must be valid UTF-8.
     """
+    if 0 in content:  # Older versions of Arrow overlook separators and line breaks after a zero byte.
+        return None
     quotes_end = content.rfind(b'"') + 1  # Often only the headings have quotes.
-    if content.find(f'{separator} "'.encode(), 0, quotes_end) >= 0 or content.count(b'"', 0, quotes_end) % 2:
+    if _has_indented_quote(content, separator, quotes_end) or content.count(b'"', 0, quotes_end) % 2:
         return None
     # Blocks that fit into the processor's cache are parsed faster, but a block must be longer than any row.
     block = min(max(width, _NARROW) * _BLOCK_BYTES_OF_COLUMN, _LARGEST_BLOCK_BYTES)
@@ -146,8 +151,6 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
         pieces = list(in_threads(parsed, _pieces(content), estimated_rows))
     except pa.ArrowInvalid:
         return None
-    if any("\n" in piece.columns[-1][-1].as_py() for piece in pieces[:-1]):  # It was cut within quotes.
-        return None
     table = pa.concat_tables(pieces)
     # Arrow accepts a quote that is not closed properly, and takes the following rows for a part of the cell.
     has_quoted_rows = quotes_end > _HEAD_BYTES or len(content[:quotes_end].splitlines()) > skipped
@@ -155,7 +158,32 @@ def _regular_columns(content: bytes, separator: str, skipped: int, width: int) -
         return None
     if has_quoted_rows and b"\r" in content and _LONE_RETURN.search(content):  # These line ends were not counted.
         return None
+    # It also ends a row within quotes at the end of the file, of a piece, and of a piece's last block but one.
+    if has_quoted_rows and (_has_line_break(table.columns[-1]) or _ends_within_quotes(content, separator)):
+        return None
     return [Cells(column) for column in table.columns]
+
+
+def _has_indented_quote(content: bytes, separator: str, end: int) -> bool:
+    """Whether a cell begins with spaces and a quote. Arrow would take the quotes for a part of its text."""
+    if content.find(b' "', 0, end) < 0:
+        return False
+    # A pattern that begins with a fixed text is found much faster.
+    patterns = (re.compile(f'{re.escape(before)}  *"'.encode()) for before in (separator, "\n", "\r"))
+    return bool(re.match(b' +"', content)) or any(each.search(content, 0, end) for each in patterns)
+
+
+def _has_line_break(column: Any) -> bool:
+    texts = (bytes(chunk.buffers()[2] or b"") for chunk in column.chunks)
+    return any(b"\n" in each or b"\r" in each for each in texts)
+
+
+def _ends_within_quotes(content: bytes, separator: str) -> bool:
+    """Whether what follows the last line break has an open quote, as in a file that was cut off."""
+    with suppress(csv.Error):  # A cell is too long for this reader.
+        last = next(_records(content[content.rfind(b"\n") + 1 :] + b"\n", separator, strict=False))
+        return "\n" in "".join(last)
+    return False
 
 
 def _pieces(content: bytes) -> list[slice]:
@@ -167,12 +195,15 @@ def _pieces(content: bytes) -> list[slice]:
     return [slice(start, last + 1) for start, last in pairwise([*cuts, len(content) - 1])]
 
 
-def _irregular_columns(content: bytes, separator: str, skipped: int, headings: Sequence[str]) -> list[Cells]:
+def _irregular_columns(
+    content: bytes, separator: str, skipped: int, headings: Sequence[str], warn: Warn
+) -> list[Cells]:
     """Empty cells at the end of a row are ignored. Any other difference in length may have shifted the values."""
     width = max(index + 1 for index, heading in enumerate(headings) if heading.strip())
     rows: list[list[str]] = []
+    records, line, joined = _records(content, separator, strict=True), 0, None
     try:
-        for row in _records(content, separator, strict=True):
+        for row in records:
             if len(rows) < skipped or not any(map(str.strip, row)):
                 row = []
             elif len(row) < width or any(map(str.strip, row[width:])):
@@ -181,7 +212,28 @@ def _irregular_columns(content: bytes, separator: str, skipped: int, headings: S
                     f"{shown(separator.join(row))}. If it is a note, remove it. Otherwise, give it one cell for each "
                     f"heading, and put cells that contain {separator!r} in quotation marks"
                 )
+            elif joined is None and records.line_num > line + 1 and _joins_rows(row, separator):
+                joined = f"row {len(rows) + 1}, lines {line + 1} to {records.line_num}"
+            line = records.line_num
             rows.append((row + [""] * len(headings))[: len(headings)])
     except csv.Error as error:
         raise TableError(f"row {len(rows) + 1} has a quotation mark that is not closed properly ({error})") from None
+    if joined:
+        warn(
+            "RowsDropped",
+            "lines that look like rows are between two quotation marks, and are read as the text of one cell; if they "
+            "are rows, remove the marks",
+            private=f"first in {joined}",
+        )
     return [Cells(pa.array([row[index] for row in rows[skipped:]], pa.string())) for index in range(len(headings))]
+
+
+def _joins_rows(row: Sequence[str], separator: str) -> bool:
+    """Whether each line of the row would be a whole row without the quotes, which may mean 'ditto' or inches."""
+    cells = (cell if "\n" in cell or "\r" in cell else "" for cell in row)
+    lines = [line.split(separator) for line in _LINE.findall(separator.join(cells))]
+    if len(row) < 2 or len(lines) < 2 or any(len(line) != len(row) for line in lines):
+        return False
+    # An address can have as many commas by chance, but then it has words where the row has numbers.
+    numbers = (line[at] for at, cell in enumerate(row) if is_number(cell) for line in lines)
+    return all(is_number(each) or each.strip().lower() in MISSING_NUMBERS for each in numbers)

@@ -107,6 +107,49 @@ def test_mixed_line_ends_do_not_hide_a_row_within_an_open_quote(tmp_path, rows):
     }
 
 
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_a_line_break_within_quotes_adds_no_row_wherever_blocks_end(tmp_path, monkeypatch, end):
+    text = 'a,note\n1,x\n2,x\n3,x\n4,"ward\n7, then home"\n5,x\n'.replace("\n", end)
+    for size in range(8, len(text)):
+        monkeypatch.setattr(delimited, "_LARGEST_BLOCK_BYTES", size)
+        assert read(text_file(tmp_path, text), ["a"]) == {"a": [1, 2, 3, 4, 5]}
+
+
+@pytest.mark.parametrize("end", ["", "\n", "\r\n"])
+def test_a_file_that_ends_within_quotes_is_refused(tmp_path, end):
+    with pytest.raises(ValueError, match="row 3 has a quotation mark that is not closed"):
+        read(text_file(tmp_path, f'note,a\n5" disk,"100"\nx,"25{end}'), ["a"])
+
+
+@pytest.mark.parametrize("row", [' "x",y', '   "x",y', 'x, "y"', 'x,   "y"'])
+def test_spaces_before_quotes_are_ignored_in_any_cell(tmp_path, row):
+    columns, expected = [category("a", "x", "y"), category("b", "x", "y")], {"a": ["x", "y"], "b": ["y", "x"]}
+    assert read(text_file(tmp_path, f"a,b\n{row}\ny,x\n"), columns) == expected
+    assert read(text_file(tmp_path, f"{row}\ny,x\n"), columns, {"table.names": "a|b"}) == expected
+
+
+def test_a_zero_byte_hides_no_row(tmp_path):
+    text = "a,note\n" + f"1,{'x' * 40}\n" * 50_000 + f"7,{'x' * 16}\0\n8,{'y' * 20}\n9,{'z' * 20}\n"
+    assert read(text_file(tmp_path, text), ["a"])["a"][-3:] == [7, 8, 9]
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize(
+    ("rows", "expected"),
+    [
+        ('2,",x\n3,",x', ["RowsDropped"]),
+        ('2,"large,x\n\n3,x,x\n4,5","x,y"', ["RowsDropped"]),
+        ('2,"Main Street 1,\nLeeds, UK",x', []),
+        ('2,x,"x\n"', []),
+    ],
+)
+def test_rows_between_stray_quotes_cause_a_warning(tmp_path, rows, expected, end):
+    context = context_for(["a"])
+    table = context.table(text_file(tmp_path, f"a,b,c\n1,x,x\n{rows}\n9,x,x\n".replace("\n", end)), held_out=0)
+    assert table.frame["a"].tolist() == [1, 2, 9]
+    assert [each.reason for each in context.warnings.latest] == expected
+
+
 def outcome(folder, text):
     """The arrays after the statistics, or the message."""
     columns = [{"name": name} for name in "abc"] + [category("d", "x", "y")]
