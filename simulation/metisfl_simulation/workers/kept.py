@@ -6,7 +6,10 @@ same result each time, and if that result can be restored. All three are checked
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import importlib
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
@@ -18,7 +21,7 @@ from metisfl.entrypoints import explain
 from metisfl_learner.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.members import documented
-from metisfl_learner.snapshots import GLOBAL_GENERATORS, Snapshot, SnapshotError, digest
+from metisfl_learner.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
 
 _OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
@@ -54,10 +57,8 @@ class KeptLearner:
     """`new_context`: makes one of any client of the group. Raises NotKeptError."""
 
     def __init__(self, learner_class: type[Learner], new_context: Callable[[], LearnerContext]) -> None:
-        with ExitStack() as restore:
-            # Otherwise, a learner that is not kept would draw the same numbers in all workers.
-            for each in GLOBAL_GENERATORS:
-                restore.callback(each.set_state, each.get_state())
+        # Otherwise, a learner that is not kept would draw the same numbers in all workers.
+        with borrowed_generators({}):
             values, states = _without_weights(learner_class, new_context())
             self._learner, self._context, self._snapshot = _construct(learner_class, new_context(), seed=1)
             # The two constructors began with different states, so equal ones show that they seed the generator.
@@ -102,16 +103,34 @@ class KeptLearner:
         return self._context.partition.index ^ _UNUSUAL_SEED
 
 
+def generator_states() -> dict[GlobalGenerator, object]:
+    """Of the global generators. A learner may use PyTorch without the adapter, which registers its types."""
+    if "torch" in sys.modules:
+        importlib.import_module("metisfl_learner.adapters.torch.snapshots")
+    return {each: each.get_state() for each in GLOBAL_GENERATORS}
+
+
+@contextmanager
+def borrowed_generators(states: Mapping[GlobalGenerator, object]) -> Iterator[None]:
+    """Set these states. Afterwards, all global generators continue from their present ones."""
+    with ExitStack() as restore:
+        for generator, state in generator_states().items():
+            restore.callback(generator.set_state, state)
+            generator.set_state(states.get(generator, state))
+        yield
+
+
 def _without_weights(learner_class: type[Learner], context: LearnerContext) -> tuple[dict[str, str], list[object]]:
     """The values in a new instance, and the states of the global generators. Weights that the federation replaces may
-    be random."""
+    be random, but not further copies of them."""
     learner, _, snapshot = _construct(learner_class, context, seed=0)
-    states, weights = [each.get_state() for each in GLOBAL_GENERATORS], set[str]()
+    states, weights = [each.get_state() for each in GLOBAL_GENERATORS], Counter[str]()
     with suppress(Exception):  # They may be made in load_client().
         weights.update(
             map(digest, (*learner.initial_weights().values(), *documented(learner).frozen_weights().values()))
         )
-    return {path: value for path, value in snapshot.values.items() if value not in weights}, states
+    unreplaced = Counter(snapshot.values.values()) - weights
+    return {path: value for path, value in snapshot.values.items() if value in unreplaced}, states
 
 
 def _construct(

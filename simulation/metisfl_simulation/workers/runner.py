@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from metisfl.wire.limits import ALIGNMENT
 from metisfl_learner.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled
+from metisfl_learner.snapshots import GlobalGenerator
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.failures import failure_of
@@ -32,7 +34,7 @@ from metisfl_learner.user_code.checks import Description, LearnerError
 from metisfl_learner.user_code.loading import construct, load_class
 from metisfl_simulation.states import StateDirectories, read_state
 from metisfl_simulation.workers import jobs
-from metisfl_simulation.workers.kept import KeptLearner, NotKeptError
+from metisfl_simulation.workers.kept import KeptLearner, NotKeptError, borrowed_generators, generator_states
 
 _GPU_ROUNDING = 0.01
 """Kernels of GPUs add in a varying order, so two equal trainings may differ by this fraction of their step."""
@@ -51,6 +53,8 @@ class Runner:
         """Groups of which a learner has passed its first try with a few examples, and whether it trained privately."""
         self._kept: dict[str, KeptLearner | str] = {}
         """By group: the instance, or why there is none."""
+        self._after_import: dict[GlobalGenerator, object] = {}
+        """The states of the global generators after the import of a `Reusable` class."""
         self._model: ReceivedModel | None = None
         self._learner = ""
 
@@ -105,7 +109,7 @@ class Runner:
             prepared = without_codec(prepared) if _uses_gpu(kept) else prepared
             settings = replace(training_of(self._spec.training, seed=round), steps=2).message()
             task = pb.Task(task_id=str(round), round=round, model_version=round - 1, training=settings)
-            result = local_steps(task, prepared).train(received, None)
+            result = local_steps(task, prepared).train(_model_for(prepared.learner, received), None)
             prepared.encoder.accepted(task.task_id)
             return result.content.buffers[0]
 
@@ -162,10 +166,11 @@ class Runner:
             done.uploads = _uploads(steps.initialise())
         else:
             assert self._model is not None
+            received = _model_for(steps.prepared.learner, self._model)
             if job.evaluate:
-                done.evaluation = steps.evaluate(self._model.model)
+                done.evaluation = steps.evaluate(received.model)
             if job.train:
-                done.uploads = _uploads(steps.train(self._model, job.charge))
+                done.uploads = _uploads(steps.train(received, job.charge))
             elif job.task.kind == pb.TASK_KIND_TRAIN:
                 done.charge = steps.charge()
                 return  # Another job finishes the task.
@@ -191,8 +196,10 @@ class Runner:
         terms = self._terms_of(learner) if noise else replace(self._terms_of(learner), differential_privacy=None)
         with self._directories.containing(state) as folder:
             learner_class, context, loaded = load_class(entrypoint), local_context(terms, {}, folder), None
-            if reuses and issubclass(learner_class, Reusable):
-                loaded, context = self._reused(learner_class, terms, context)
+            if issubclass(learner_class, Reusable):
+                self._after_import = self._after_import or generator_states()
+                if reuses:
+                    loaded, context = self._reused(learner_class, terms, context)
             group = learner.rpartition("-")[0]
             tried, kept = (group, context.private_training), self._kept.get(group)
             first = tried not in self._tried or context.parameters.get("threads") != self._threads
@@ -211,6 +218,7 @@ class Runner:
         group = client.learner_id.rpartition("-")[0]
         try:
             if group not in self._kept:
+                self._warm_up(group)
                 self._kept[group] = KeptLearner(learner_class, lambda: local_context(terms, {}))
             if isinstance(kept := self._kept[group], KeptLearner):
                 learner, context = kept.for_client(client)
@@ -220,6 +228,14 @@ class Runner:
         problem = f"{learner_class.__name__} is created for each task although it is Reusable, which is slower: {kept}"
         client.warn("LearnerNotKept", problem, harmless=True)
         return None, client
+
+    def _warm_up(self, group: str) -> None:
+        """Start the group's first learner as a run does. Otherwise, what the user's code caches, such as a random split
+        of the data, would depend on the seed of this worker's first client. Errors are left to the clients' jobs."""
+        learner = self._learner
+        with borrowed_generators(self._after_import), suppress(FatalError), self._created(f"{group}-0", {}):
+            pass
+        self._learner = learner
 
     def _terms_of(self, learner: str) -> Terms:
         group, _, ordinal = learner.rpartition("-")
@@ -237,9 +253,21 @@ def _aligned(buffer: Buffer) -> Buffer:
     """With the alignment of a download, on which the rounding of some libraries depends."""
     if buffer.flags.writeable and buffer.ctypes.data % ALIGNMENT == 0:
         return buffer
+    return _copy(buffer)
+
+
+def _copy(buffer: Buffer) -> Buffer:
     copy = aligned_zeros(buffer.size)
     copy[:] = buffer
     return copy
+
+
+def _model_for(learner: Learner, shared: ReceivedModel) -> ReceivedModel:
+    """A copy if the learner could change the next client's model: `torch.from_numpy` writes to read-only arrays."""
+    modules = {getattr(method, "__module__", None) for method in (learner.train, learner.evaluate)}
+    if "torch" not in sys.modules or modules == {"metisfl_learner.adapters.torch.learner"}:
+        return shared
+    return ReceivedModel(_copy(shared.model), shared.control)
 
 
 def _folder(prepared: PreparedLearner) -> Path:

@@ -1,5 +1,6 @@
 """A small learner for simulations. Parameter `quirk` makes one of them misbehave."""
 
+import importlib
 import os
 from pathlib import Path
 
@@ -80,6 +81,19 @@ class Kept(NumpyLearner, Reusable):
     def train(self, weights, task):
         self.round = task.round
         return super().train(weights, task)
+
+
+class KeptWithTorch(Kept):
+    """It uses PyTorch's generator without the adapter."""
+
+    def __init__(self, context):
+        super().__init__(context)
+        self.torch = importlib.import_module("torch")
+        self.torch.manual_seed(0)
+
+    def load_client(self):
+        x = self.torch.rand(5, 25, 8)[self.context.partition.index].numpy()
+        self.set_examples((x[5:], x[5:].sum(axis=1)), (x[:5], x[:5].sum(axis=1)))
 
 
 class Still(Client):

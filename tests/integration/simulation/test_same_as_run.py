@@ -46,13 +46,14 @@ def warnings_of(result: dict[str, Any]) -> list[dict[str, Any]]:
     [
         (STATEFUL, set()),
         (STATEFUL | {"learner": {"entrypoint": "clients:Kept"}}, set()),
+        pytest.param(SMALL | {"learner": {"entrypoint": "clients:KeptWithTorch"}}, set(), marks=pytest.mark.slow),
         (CUSTOM, set()),
         (CUSTOM | {"transport": {"codec": "Int4"}}, set()),
         pytest.param(TORCH, set(), marks=[pytest.mark.slow, pytest.mark.timeout(300)]),
         (NAN, {"MetricLeftOut", "TrainingMetricLeftOut"}),
         (PRIVATE_AUC, {"ScoresNotMasked"}),
     ],
-    ids=["state", "kept", "custom", "int4", "torch", "nan", "private-auc"],
+    ids=["state", "kept", "kept-torch", "custom", "int4", "torch", "nan", "private-auc"],
 )
 def test_versions_metrics_and_warnings_are_those_of_a_run(
     tmp_path: Path, spec: dict[str, Any], reasons: set[str]

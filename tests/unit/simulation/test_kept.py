@@ -185,8 +185,7 @@ class Reshapes(Plain):
         self.model.drift += self.offsets.ndim
 
 
-def introduced(folder, kind):
-    """A worker, the description of its learner, and the initial model."""
+def new_worker(folder, kind):
     spec = {
         "learner": {"entrypoint": f"{kind.__module__}:{kind.__name__}"},
         "learnerGroups": [{"name": "a", "replicas": 3}, {"name": "b"}],
@@ -196,7 +195,12 @@ def introduced(folder, kind):
     head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
     federation = Federation.model_validate(head | {"spec": spec})
     folder.mkdir()
-    worker = runner.Runner(jobs.Setup(federation, "u", PartitionPlan.of(federation.spec), folder / "frozen"), folder)
+    return runner.Runner(jobs.Setup(federation, "u", PartitionPlan.of(federation.spec), folder / "frozen"), folder)
+
+
+def introduced(folder, kind):
+    """A worker, the description of its learner, and the initial model."""
+    worker = new_worker(folder, kind)
     first = worker.run(jobs.Introduce("a-0", True), None)
     return worker, first.description, ReceivedModel(first.description.layout.pack(first.initial_weights), None)
 
@@ -233,7 +237,7 @@ def of_new_instances(folder, kind, monkeypatch):
 @pytest.mark.parametrize("kind", [Plain, WithState, Untidy, Expanded, ExpandedAndFrozen, Recurrent])
 def test_a_kept_learner_has_the_results_of_new_instances(tmp_path, monkeypatch, kind):
     kept = answers(tmp_path / "kept", kind)
-    assert Plain.created == 4, "two for each group"
+    assert Plain.created == 6, "three for each group"
     assert kept == of_new_instances(tmp_path / "new", kind, monkeypatch)
 
 
@@ -394,3 +398,65 @@ class Label(str):
 def test_a_value_that_can_change_is_refused(value):
     with pytest.raises(SnapshotError, match="cannot be reset"):
         Snapshot(value=value)
+
+
+@functools.cache
+def shuffled(group):
+    return np.random.permutation(100).astype(np.float32)
+
+
+class SharesSplit(Noisy):
+    def load_client(self):
+        super().load_client()
+        self.rows = shuffled(self.context.learner_id[0])[2 * self.context.partition.index :][:2]
+
+    def train(self, weights, task):
+        return TrainingResult({"w": self.rows}, 1)
+
+
+def uploaded(worker, client, model):
+    *_, upload, _ = outcome(worker.run(jobs.Execute(client, task_of(1), {}, evaluate=True, train=True), model))
+    return np.frombuffer(upload, np.float32).tolist()
+
+
+ZEROS = ReceivedModel(np.frombuffer(bytes(8), np.uint8), None)
+
+
+def test_cached_data_follow_the_seed_of_the_module_whichever_client_is_first(tmp_path):
+    shuffled.cache_clear()
+    np.random.seed(42)
+    worker, rows = new_worker(tmp_path / "kept", SharesSplit), np.random.RandomState(42).permutation(100)
+    found = [uploaded(worker, client, ZEROS) for client in ("a-2", "b-0", "a-1")]
+    assert found == rows.reshape(-1, 2)[[2, 3, 1]].tolist()
+
+
+class SeededAndTried(NoisyFromSeed, DrawsInFirstTry):
+    pass
+
+
+def test_the_first_task_of_a_worker_is_like_the_others(tmp_path):
+    worker = new_worker(tmp_path / "kept", SeededAndTried)
+    assert uploaded(worker, "a-1", ZEROS) == uploaded(worker, "a-1", ZEROS)
+
+
+class TrainsInPlace(Noisy):
+    def train(self, weights, task):
+        return TrainingResult({"w": torch.from_numpy(weights["w"]).add_(1).numpy()}, 1)
+
+
+@pytest.mark.filterwarnings("ignore:The given NumPy array is not writable")
+def test_a_client_that_trains_in_the_given_memory_does_not_change_the_next_ones_model(tmp_path):
+    worker = new_worker(tmp_path / "kept", TrainsInPlace)
+    assert [uploaded(worker, "a-0", ZEROS), uploaded(worker, "a-1", None)] == [[1, 1], [1, 1]]
+    assert worker.run(jobs.Introduce("a-0", True)).repeatable
+
+
+class CopiesRandomWeights(RandomWeights):
+    def __init__(self, context):
+        super().__init__(context)
+        self.personal = self.model.weight.detach().clone()
+
+
+def test_a_copy_of_random_weights_is_not_replaced_by_the_federation(tmp_path):
+    _, (warnings, *_), *_ = answers(tmp_path / "kept", CopiesRandomWeights)
+    assert "differs between new instances" in warnings["LearnerNotKept"]
