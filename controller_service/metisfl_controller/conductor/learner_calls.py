@@ -225,6 +225,7 @@ class LearnerCalls:
         """A new upload, or one whose earlier attempt broke. Raises NotTakenError, TooEarlyError, and OSError if the
         disk has no room for frozen tensors."""
         conductor, machine, committed = self._conductor, self._conductor.machine, self._conductor.committed
+        attempt.learner.uploaded_task = str(task)
         if task in conductor.validator.accepted or committed.counted.get(task.learner) == str(task):
             raise NotTakenError(pb.OUTCOME_DUPLICATE, "this task was already accepted")
         if self.comes_too_early(task):

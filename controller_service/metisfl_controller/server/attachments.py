@@ -30,7 +30,9 @@ class Attachments:
         self._turn = turn
         self._granted = ""
         """The last task with a grant."""
-        self._has_downloaded = False
+        self._measuring: str | None = None
+        """The last task that does not continue another."""
+        self._has_measured = False
         self._held = b""
         """With codec Int4: the checksum of the model that the learner holds, unless its last download has failed."""
 
@@ -42,14 +44,20 @@ class Attachments:
         if task.kind != pb.TASK_KIND_TRAIN:
             return []
         task.granted = self._grant(task.task_id)
-        # The learner downloads its first model, and so measures how much of a deadline its line takes.
-        measured, self._has_downloaded = self._has_downloaded, True
+        self._follow_measurement(task)
         model = self._model_for(task.model_version)
         # The memory for the attached model is that of the grant, which is not used until the model has arrived.
-        return await self._pieces_of(model) if task.granted and measured and not task.continues else []
+        return await self._pieces_of(model) if task.granted and self._has_measured and not task.continues else []
 
     def end_grant(self) -> None:
         self._conductor.uploads.end_grant(self._granted)
+
+    def _follow_measurement(self, task: pb.Task) -> None:
+        """The learner downloads its first model, and so measures how much of a deadline its line takes. Only an upload
+        shows that the download was not cancelled. That of a continued task may include an outage."""
+        self._has_measured |= self._learner.uploaded_task == self._measuring
+        if not task.continues:
+            self._measuring = task.task_id
 
     def _grant(self, task_id: str) -> bool:
         committed = self._conductor.committed

@@ -62,6 +62,8 @@ class Learner:
     progress: float = 0.0
     evaluated_task: str = ""
     """The task of its latest evaluation."""
+    uploaded_task: str = ""
+    """The task of the latest upload that it has begun."""
     downloaded_at: float | None = None
     """Since when it has had the whole model for a task that it has not started."""
     unresponsive: bool = False

@@ -260,3 +260,43 @@ async def test_a_deadline_is_the_time_that_is_left_when_the_task_is_sent(
         assert await outcome(player, whole_upload(player, first, SMALL["w"] + 1)) == pb.OUTCOME_ACCEPTED
         second = await player.task("TRAIN")
         assert [first.deadline_seconds, second.deadline_seconds] == pytest.approx(left, abs=1e-5)
+
+
+async def test_a_learner_whose_first_download_was_cancelled_still_keeps_time_for_its_transfers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first round closes without site-0, whose transfers take 100 s. The others close without site-1."""
+    now, left = [0.0], []
+    download, has_begun = handlers.TaskHandlers._download, asyncio.Event()
+    train = handlers.TaskHandlers._train
+
+    async def training(self: Any, running: handlers.RunningTask) -> Any:
+        if "site-1" in running.task.task_id:
+            await (has_begun.wait() if running.task.round == 1 else asyncio.Future())
+        return await train(self, running)
+
+    async def downloading(self: Any, running: handlers.RunningTask, into: Any) -> None:
+        if "site-0" in running.task.task_id:
+            now[0] += 100
+            if running.task.round == 1:
+                has_begun.set()
+                await asyncio.Future()
+        await download(self, running, into)
+
+    class Watching(Adding):
+        def train(self, weights: Any, task: Any) -> TrainingResult:
+            left.append(task.deadline - now[0])
+            return super().train(weights, task)
+
+    monkeypatch.setattr(handlers, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr(handlers.TaskHandlers, "_train", training)
+    monkeypatch.setattr(handlers.TaskHandlers, "_download", downloading)
+    protocol = {"synchronous": {"roundDeadlineSeconds": 3600, "overSelect": 1}}
+    selection = {"type": "RoundRobin", "roundRobin": {"learners": 1}}
+    document = in_process.federation(2, 3, protocol=protocol, selection=selection)
+    async with in_process.controller(tmp_path, document) as endpoints:
+        await asyncio.gather(
+            in_process.learn(endpoints["grpc"], 0, Watching, tmp_path),
+            in_process.learn(endpoints["grpc"], 1, Adding, tmp_path),
+        )
+    assert left == pytest.approx([3400, 3400], abs=50)
