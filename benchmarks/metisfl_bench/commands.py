@@ -254,7 +254,7 @@ def rules_command(
 
 @benchmarks.command("fanin", short_help="Measure many learners with a connection each.")
 @click.option("--learners", type=click.IntRange(2, 10_000), default=10_000, show_default=True,
-              help="Number of connections. First all are idle, then all take part in one round.")  # fmt: skip
+              help="Number of connections. First all are idle, then all take part in two rounds.")  # fmt: skip
 @click.option("--participants", type=click.IntRange(1, 10_000), default=1_000, show_default=True,
               help="Number of learners in the timed rounds.")  # fmt: skip
 @click.option(
@@ -291,7 +291,9 @@ def fanin_command(
 ) -> None:
     """Measure many learners with a connection each: the controller's memory, and rounds relative to plain calls.
 
-    It also reports the time for each learner and round, and the CPU time of the controller and of the load in it.
+    It also reports the time for each learner and round, and the CPU time of the controller and of the load in it. CPU
+    time is sampled every 50 ms, so it is only a rough figure for rounds under a second. Learners download the model of
+    the first round. Later tasks include it if it is small.
     """
     of_run = fanin.FanInBench(learners, participants, parameters, layout, rounds_, codec, load_processes)
     _report("fanin", as_json, lambda: fanin.run(of_run, _tell))

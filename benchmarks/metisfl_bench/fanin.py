@@ -186,7 +186,7 @@ def _bare(bench: FanInBench, directory: Path, tell: Progress) -> list[float]:
 def _load(
     bench: FanInBench, address: str, directory: Path, first: int, count: int, last_round: int | None = None
 ) -> contextlib.AbstractContextManager[Process]:
-    # The first round is the only one that asks for metrics. Without them, all rounds do the same work.
+    # The first round is the only one that asks for metrics. Without them, it only differs by its downloads.
     load = Load(address, first, count, bench.layout, bench.parameters, False, last_round, evaluates=False)
     return process(["-m", "metisfl_bench.load", load.to_json()], directory)
 

@@ -51,6 +51,8 @@ class RoundBench:
 
 def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
     """Run it and return the figures. Raises BenchError."""
+    if bench.tls or bench.process_per_learner:
+        bench = replace(bench, shared_connection=False)
     layout = LAYOUTS[bench.layout](bench.parameters)
     with tempfile.TemporaryDirectory(prefix="metisfl-bench-") as name:
         directory = Path(name)
@@ -89,7 +91,7 @@ def _references(bench: RoundBench, nbytes: int, rate: float, directory: Path, te
     clear = Exchange(bench.learners, nbytes, bench.rounds + 1, bench.shared_connection)
     if bench.tls:
         # First, so that they are measured right after the rounds.
-        secure = replace(clear, shared_connection=False, tls=for_references(prepared(directory, GROUP), GROUP))
+        secure = replace(clear, tls=for_references(prepared(directory, GROUP), GROUP))
         for reference in REFERENCES:
             tell(f"measuring the bare {reference} with TLS")
             bare = secure.bytes_per_second(measure(reference, secure, directory, bench.timeout_seconds))
@@ -105,7 +107,7 @@ def _clear_text(bench: RoundBench, directory: Path, tell: Progress) -> dict[str,
     folder = directory / "clear"
     folder.mkdir()
     tell("measuring without TLS")
-    timed = cycles(_rounds(replace(bench, tls=False, shared_connection=False), folder, tell).documents)[1:]
+    timed = cycles(_rounds(replace(bench, tls=False), folder, tell).documents)[1:]
     return {"clear_text_seconds_median": statistics.median(timed), "clear_text_seconds_min": min(timed)}
 
 
@@ -154,10 +156,8 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
 
 
 def _loads(bench: RoundBench, address: str, tls_dir: str | None) -> list[Load]:
-    shared = bench.shared_connection and tls_dir is None
-
     def load(first: int, count: int) -> Load:
-        return Load(address, first, count, bench.layout, bench.parameters, shared, tls_dir=tls_dir)
+        return Load(address, first, count, bench.layout, bench.parameters, bench.shared_connection, tls_dir=tls_dir)
 
     if bench.process_per_learner:
         return [load(number, 1) for number in range(bench.learners)]

@@ -48,6 +48,7 @@ def test_mutual_tls_is_compared_with_clear_text_and_with_bare_tls() -> None:
 
     assert result["state"] == "Complete"
     assert result["bytes_moved"] == 2 * 3 * 40_000
+    assert not result["shared_connection"]
     assert result["tls_ratio"] == pytest.approx(result["round_seconds_median"] / result["clear_text_seconds_median"])
     for reference in ("sockets", "stream"):
         bare = result[f"tls_{reference}_bytes_per_second"]
