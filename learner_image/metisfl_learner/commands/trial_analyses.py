@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 
 from metisfl.analyses.course import Course
@@ -31,7 +32,8 @@ def results(federation: Federation, terms: Terms, parameters: Mapping[str, str])
     masks = pb.SecureAggregation() if masked else None
     site = _site(federation, replace(terms, secure_aggregation=masks), parameters)
     yield f"  {'table':<12} {plural(site.count_rows(), 'row')}"
-    site.answer(Census().to_json())  # Without it, the site would conclude that it has restarted.
+    with suppress(ValueError):  # The analysis whose code fails is named below.
+        site.answer(Census().to_json())  # Without it, the site would conclude that it has restarted.
     earlier: dict[str, AnalysisResult] = {}
     for entry in spec.analyses or ():
         began, sent, steps = time.monotonic(), 0, 0

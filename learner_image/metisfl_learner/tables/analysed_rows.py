@@ -191,11 +191,7 @@ class AnalysedRows:
 
     def _answer_census(self) -> Summands:
         self._has_answered_census = True
-        # An analysis whose code has failed reports that at its own first step, so that the others can run.
-        has_rows = [
-            name in self._unknown_rows or bool(each.used(self._rows(name)).any())
-            for name, each in self._analyses.items()
-        ]
+        has_rows = [bool(each.used(self._rows(name)).any()) for name, each in self._analyses.items()]
         return self._census.answer(
             self._columns, has_rows, masked=self._masked, selected=self._own.selected, excluded=self._own.excluded
         )

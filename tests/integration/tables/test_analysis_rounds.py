@@ -273,14 +273,13 @@ async def test_a_result_says_that_sites_could_not_compare_their_tables(tmp_path,
 
 
 @pytest.mark.parametrize("masks", [{}, MASKS], ids=["clear", "masked"])
-async def test_an_error_in_the_choice_of_rows_does_not_stop_other_analyses(tmp_path, masks):
+async def test_an_error_in_the_choice_of_rows_fails_the_census(tmp_path, masks):
+    """A stored census with guessed counts of sites would still be used after the code is corrected."""
     spec = study(spread("age", complete="typo"), spread("dose"), **masks)
     async with federation_of(tmp_path, 3, spec) as (start, api):
         await asyncio.gather(*map(start, range(3)))
         results, status = await get(api, "analyses"), await get(api, "federation")
-    assert list(results) == ["dose"]
-    assert_spread(results["dose"], range(3))
-    assert results["dose"]["problems"] == []
+    assert results == {}
     assert "analysis age has no result" in status["message"]
     assert "KeyError" in status["message"]
 
