@@ -93,12 +93,12 @@ _memory_limit = click.option(
 )
 
 
-@benchmarks.command("lines", short_help="Measure rounds in which each site has its own line.")
+@benchmarks.command("lines", short_help="Measure rounds in which each site has its own network link.")
 @click.option("--sites", type=click.IntRange(1, 1000), default=4, show_default=True, help="Number of sites.")
 @click.option("--parameters", type=click.IntRange(1), default=10_000_000, show_default=True,
               help="Number of parameters of the model.")  # fmt: skip
 @click.option("--mbit", type=click.FloatRange(1, 100_000), multiple=True, default=[100.0], show_default=True,
-              help="Mbit/s of a line in each direction. If repeated, the sites get these rates in turn.")  # fmt: skip
+              help="Mbit/s of a link in each direction. If repeated, the sites get these rates in turn.")  # fmt: skip
 @click.option("--rtt", type=click.FloatRange(0, 2000), default=60, show_default=True,
               help="Time of a round trip in milliseconds.")  # fmt: skip
 @click.option("--rounds", "rounds_", type=click.IntRange(1), default=3, show_default=True,
@@ -123,7 +123,7 @@ def lines_command(
     memory_budget: str | None,
     as_json: bool,
 ) -> None:
-    """Measure rounds in which each site has its own line, relative to what the slowest line allows.
+    """Measure rounds in which each site has its own network link, relative to what the slowest link allows.
 
     Controller and learners run as they are deployed: with mutual TLS, evaluation, and every version on disk. A relay on
     loopback limits and delays each site's connection. The limit is the time for one download, one upload and two round

@@ -186,7 +186,7 @@ class LearnerVariable(Variable):
     CODE_SHA256 = "METISFL_CODE_SHA256", "for aggregators: the digest of the code of their learners"
     OUTPUT_DIR = (
         "METISFL_OUTPUT_DIR",
-        "directory in which the published model is stored when the federation is complete",
+        "directory in which the final model is stored when the federation is complete",
     )
     OUTCOME_FILE = "METISFL_OUTCOME_FILE", "file that says how the learner has ended; `metisfl join` sets this"
     DECLINE = (
@@ -281,7 +281,7 @@ class LearnerVariable(Variable):
     )
     GROUP_MODEL = (
         "METISFL_GROUP_MODEL",
-        "path at which a site's aggregator links the published model for the scripts on its machine. `metisfl join "
+        "path at which a site's aggregator links the final model for the scripts on its machine. `metisfl join "
         "--aggregate` sets this",
     )
     DIVIDE_ROWS = (

@@ -510,7 +510,7 @@ class Learner(ABC):
 
     def frozen_weights(self) -> Weights:
         """Tensors that never change, such as a pretrained model of which only an adapter is trained. They are sent
-        once, belong to the published model, and are not part of `initial_weights` and the weights in `train`. Arrays
+        once, belong to the final model, and are not part of `initial_weights` and the weights in `train`. Arrays
         may be views of the learner's own memory."""
         return {}
 

@@ -17,7 +17,7 @@ from metisfl_learner.persons import Persons
 COMPARING_LOSS = (
     "the loss compares the examples of a batch, as the Cox loss, contrastive losses and a Dice loss over the whole "
     "batch do. Differential privacy computes the gradient of each example alone, so the model would learn something "
-    "else, or nothing: use a mean of one term for each example, such as a discrete-time survival loss"
+    "else, or nothing: use a mean of one value for each example, such as a discrete-time survival loss"
 )
 
 _PART_VALUES = 1 << 22

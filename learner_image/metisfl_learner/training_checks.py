@@ -16,7 +16,7 @@ from metisfl_learner.lost_steps import has_lost_steps
 _SAMPLE = 1024
 _EXACT_INTEGERS = 2**40
 """Means are computed in float64. Integers below this keep their value in a mean of 4,000 updates."""
-_TERMS = {"proximal_mu": "FedProx's proximal term", "correction": "SCAFFOLD's correction"}
+_TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's correction"}
 """By the attribute of a TrainingTask."""
 
 

@@ -71,7 +71,7 @@ def simulate(
     - `clients` (the group's size): replaces `replicas`, and so sets the number of partitions. All groups together have
       at most 10,000,000.
     - `batchSeconds` (0.001): the time for one batch.
-    - `bytesPerSecond` (unlimited): the speed of the line, in both directions.
+    - `bytesPerSecond` (unlimited): the speed of the network link, in both directions.
     - `availablePercent` (100): the part of each day in which a client can connect. It begins at a random hour.
     - `lostPercent` (0): the probability that a client disappears during a training task.
     - `examples` (the first learner's): the size of the training data, only for simulations without training.

@@ -133,8 +133,8 @@ spec:
                       that is a warning, because sites may have classes of their own.
                   withholdModel:
                     type: boolean
-                    description: Do not send the published model to sites that ask for it with `metisfl join --output`. They
-                      still receive every version that they train or evaluate.
+                    description: Do not send the final model to sites that ask for it with `metisfl join --output`. They still
+                      receive every version that they train or evaluate.
                 type: object
                 default:
                   entrypoint: metisfl_learner.script.learner:ScriptLearner
@@ -566,8 +566,8 @@ spec:
                     type: string
                     default: FirstLearner
                     description: 'FirstLearner: the first learner by name uploads the initial weights of its class. File,
-                      Url: a safetensors file with all tensors of the learners'' model. Federation: the published model of
-                      an earlier federation.'
+                      Url: a safetensors file with all tensors of the learners'' model. Federation: the final model of an
+                      earlier federation.'
                   file:
                     maxLength: 1024
                     minLength: 1
@@ -625,8 +625,8 @@ spec:
                     type: string
                   proximalMu:
                     default: '0'
-                    description: 'FedProx (arXiv 1812.06127): weight mu of the proximal term mu / 2 · |w - w_global|², which
-                      is added to each learner''s loss and keeps the weights close to the global model that training started
+                    description: 'FedProx (arXiv 1812.06127): weight mu of the penalty mu / 2 · |w - w_global|², which is
+                      added to each learner''s loss and keeps the weights close to the global model that training started
                       from. 0 disables it.'
                     maxLength: 24
                     pattern: ^[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -787,8 +787,8 @@ spec:
                       overlap:
                         type: boolean
                         description: 'Each learner trains for the next round while its update and the next version are transferred.
-                          It starts from the last version that it has received, plus its own last update. On slow lines, rounds
-                          take less time, and somewhat more of them are needed. Default: false.'
+                          It starts from the last version that it has received, plus its own last update. On slow network
+                          links, rounds take less time, and somewhat more of them are needed. Default: false.'
                     type: object
                   semiSynchronous:
                     description: 'For type SemiSynchronous: every learner trains for about as long as the slowest one, so
@@ -1084,8 +1084,8 @@ spec:
                     properties:
                       localMomentum:
                         default: '0'
-                        description: Momentum of the learners' SGD, at least 0 and below 1. FedProx's term is left out of
-                          the normalisation, which is a good approximation if proximalMu · learningRate · steps is small.
+                        description: Momentum of the learners' SGD, at least 0 and below 1. The normalisation ignores FedProx's
+                          penalty, which is a good approximation if proximalMu · learningRate · steps is small.
                         maxLength: 24
                         pattern: ^(0(\.[0-9]{1,12})?|[0-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
@@ -2369,7 +2369,7 @@ spec:
                     description: 'Destination: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix (the name of
                       the account is in the Secret), abfss://container@account.dfs.core.windows.net/prefix or file:///path.
                       Models are written to a folder in it that is named after the federation. Put credentials in the Secret,
-                      not in the URL. The line to the store must carry at least 64 KiB/s.'
+                      not in the URL. The network link to the store must carry at least 64 KiB/s.'
                     maxLength: 1024
                     pattern: ^((s3|s3a|gs|az|file)://[A-Za-z0-9/][^\s?#@]*|abfss?://[A-Za-z0-9-]{1,63}@[A-Za-z0-9.-]{1,253}(/[^\s?#@]*)?)$
                     type: string
@@ -2380,7 +2380,7 @@ spec:
                     - All
                     type: string
                     default: Final
-                    description: 'Final: only the published model, at the end. Best: also the best version (evaluation.best),
+                    description: 'Final: only the final model, at the end. Best: also the best version (evaluation.best),
                       at the end. All: also each committed version, except those that are deleted from the volume before they
                       are copied.'
                   secretRef:
@@ -2667,7 +2667,7 @@ spec:
                     description: Means over the evaluators' held-out examples. The metric that termination.targetMetric names
                       comes first.
                     items:
-                      description: One metric of the newest evaluated model version, or of the published one.
+                      description: One metric of the newest evaluated model version, or of the final one.
                       properties:
                         name:
                           description: Name of the metric, as reported by the learners' `evaluate`.
@@ -2699,7 +2699,7 @@ spec:
               metrics:
                 description: Latest metrics. The metric that termination.targetMetric names comes first.
                 items:
-                  description: One metric of the newest evaluated model version, or of the published one.
+                  description: One metric of the newest evaluated model version, or of the final one.
                   properties:
                     name:
                       description: Name of the metric, as reported by the learners' `evaluate`.
@@ -2722,7 +2722,7 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               globalModel:
-                description: The newest committed model version, or the published one.
+                description: The newest committed model version, or the final one.
                 properties:
                   version:
                     description: Number of the round that created it. 0 is the initial model.

@@ -41,7 +41,7 @@ SITES = Path("metisfl-sites")
     "--output",
     metavar="DIR",
     type=click.Path(path_type=Path, file_okay=False),
-    help="When the federation is complete, store its published model as DIR/model.safetensors.",
+    help="When the federation is complete, store its final model as DIR/model.safetensors.",
 )
 @click.option(
     "--decline", is_flag=True, hidden=True, help="Only tell the controller that this site does not take part."

@@ -51,7 +51,7 @@ def model() -> None:
     "model_version",
     metavar="N|best",
     callback=parse_version,
-    help="Version to download.  [default: the published one, otherwise the newest]",
+    help="Version to download.  [default: the final one, otherwise the newest]",
 )
 @key_option("The model key, to decrypt the model of a federation whose models are encrypted.")
 def get(

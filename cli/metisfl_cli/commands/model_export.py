@@ -78,7 +78,7 @@ def export(
     if federation.spec.learner.command:
         raise click.UsageError(
             "a script has no export, because only it knows its model's format. Save the model after its loop or after "
-            "trainer.train(), where it is the published one. Or load MODEL into the script's model, without wrappers: "
+            "trainer.train(), where it is the final one. Or load MODEL into the script's model, without wrappers: "
             "model.load_state_dict(safetensors.torch.load_file(MODEL))"
         )
     chosen = chosen_learner(federation, learner)
@@ -115,7 +115,7 @@ def export(
     elif federation.spec.table is not None:
         click.echo(
             f"warning: {model} does not say how the table was prepared, so the export does not either; export a file "
-            "that the federation has published",
+            "that the federation has saved",
             err=True,
         )
 

@@ -399,13 +399,13 @@ def report(folder: SiteFolder, html: Path | None) -> None:
 
 @site.command(short_help="Remove the files of studies that are over.")
 @click.argument("studies", metavar="[STUDY]...", nargs=-1)
-@click.option("--models", is_flag=True, help="Also remove the published models, and the files that studies have saved.")
+@click.option("--models", is_flag=True, help="Also remove the final models, and the files that studies have saved.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be removed.")
 @_in_folder
 def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: bool) -> None:
     """Remove the working files of all studies that are over, or of those named. They cannot be continued afterwards.
 
-    The offers, the journal, the ledgers and what was spent of each limit remain. Without --models, so do the published
+    The offers, the journal, the ledgers and what was spent of each limit remain. Without --models, so do the final
     model and the files that a study has saved in its working folder.
     """
     from metisfl.text import listed

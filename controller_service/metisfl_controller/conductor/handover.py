@@ -1,4 +1,4 @@
-"""Hands the published model to the sites that have asked for it, before the federation becomes Complete."""
+"""Hands the final model to the sites that have asked for it, before the federation becomes Complete."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class Handover:
             await asyncio.sleep(_POLL_SECONDS)
         learners = self.registry.learners.values()
         if missing := sorted(each.id for each in learners if each.wants_model and not each.has_model):
-            message = f"the published model has not reached {', '.join(missing)}: send them the file"
+            message = f"the final model has not reached {', '.join(missing)}: send them the file"
             self.committed.warnings.add(WarningReason.MODEL_NOT_RECEIVED, message)
             await self.committed.save_warnings()
 
@@ -102,4 +102,4 @@ class Handover:
                     content.data[offset : offset + len(piece)] = piece
                     offset += len(piece)
         header = pb.DownloadHeader(sections=FrozenSection(nbytes).announce())
-        return Download("the published model", header, [content], on_demand=True)
+        return Download("the final model", header, [content], on_demand=True)

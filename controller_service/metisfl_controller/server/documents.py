@@ -64,7 +64,7 @@ _MAX_CURVES = 8
 def federation_document(
     conductor: Conductor, published_version: StoredVersion | None, listed: Iterable[Learner] | None = None
 ) -> FederationDocument:
-    """`GET /v1/federation`. `published_version`: the published version, if there is one. `listed`: the learners and
+    """`GET /v1/federation`. `published_version`: the final version, if there is one. `listed`: the learners and
     evaluators in the document; by default, all."""
     listed = conductor.registry.learners.values() if listed is None else listed
     learners = sorted(listed, key=lambda learner: (learner.group, learner.ordinal))
@@ -128,13 +128,13 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     """State, reason and message."""
     machine, outcome, output = conductor.machine, conductor.committed.outcome, conductor.delivery.document
     if conductor.delivering and (sites := conductor.handover.awaited):
-        told = f"the published model is being sent to {listed(sites, _MAX_NAMES)}"
+        told = f"the final model is being sent to {listed(sites, _MAX_NAMES)}"
         return FederationState.DELIVERING, RunReason.DELIVERING_MODEL, told
     if outcome is not None and conductor.delivering and output is not None:
         return (
             FederationState.DELIVERING,
             RunReason.DELIVERING_MODEL,
-            f"the published model is being copied to {output.url}",
+            f"the final model is being copied to {output.url}",
         )
     if outcome is not None and conductor.delivering and conductor.configuration.federation.spec.tracking is not None:
         return (
@@ -423,7 +423,7 @@ def _calibration_curves(committed: CommittedState, min_count: int) -> list[Calib
 
 
 def _newest(metrics: Mapping[int, Mapping[str, Mean]], published: int | None) -> list[MetricValue]:
-    """Metrics of the published version, or else of the newest evaluated one."""
+    """Metrics of the final version, or else of the newest evaluated one."""
     return _values(metrics, published if published is not None else max(metrics, default=None))
 
 

@@ -45,7 +45,7 @@ _BINARY = "application/octet-stream"
 _PIECE_BYTES = 1 << 20
 
 _VERSION = PathParameter(
-    description="A version number, `best`, or `latest`: the published version once there is one",
+    description="A version number, `best`, or `latest`: the final version once there is one",
     max_length=20,
     json_schema_extra={"pattern": "^([0-9]+|latest|best)$"},
 )

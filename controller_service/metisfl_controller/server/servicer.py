@@ -209,7 +209,7 @@ class Servicer:
         except (OSError, ValueError) as error:
             await abort(context, grpc.StatusCode.UNAVAILABLE, str(error))
         if model is None:
-            await abort(context, grpc.StatusCode.NOT_FOUND, "the federation sends no such published model")
+            await abort(context, grpc.StatusCode.NOT_FOUND, "the federation sends no such final model")
         await self._stream(model, learner, request, context)
         learner.model_sent = True
 

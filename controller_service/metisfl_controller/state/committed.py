@@ -284,7 +284,7 @@ class CommittedState:
         newest = versions[-1].version
         if newest == wanted:  # without checkpoints there are no files
             return wanted, message
-        return newest, f"{message}; that version is no longer stored, so version {newest} is published"
+        return newest, f"{message}; that version is no longer stored, so version {newest} is the final model"
 
     async def save_warnings(self) -> None:
         """Store changed warnings now, and not with the next round."""

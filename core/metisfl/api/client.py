@@ -82,7 +82,7 @@ class ControllerClient(Generic[R]):
         return self._read(Request("GET", "/v1/models"), list[ModelDocument])
 
     def open_model(self, version: Version | None = None, *, sent_only: bool = False) -> R:
-        """A version as a safetensors file; by default the published one, or else the newest. `sent_only`: only the
+        """A version as a safetensors file; by default the final one, or else the newest. `sent_only`: only the
         tensors that are sent in every round are needed."""
         path = f"/v1/models/{'latest' if version is None else version}"
         return self._open(Request("GET", path, {"sentOnly": "true"} if sent_only else {}))

@@ -268,11 +268,11 @@ class FederationDocument(_Document):
     desired_evaluators: int = Field(default=0, description="Number of evaluators that are expected")
     metrics: list[MetricValue] = Field(
         default=[],
-        description="Metrics of the newest evaluated version, or of the published one after completion",
+        description="Metrics of the newest evaluated version, or of the final one after completion",
     )
     evaluator_metrics: list[MetricValue] = Field(
         default=[],
-        description="Metrics by evaluators, of the newest version that they have evaluated, or of the published one "
+        description="Metrics by evaluators, of the newest version that they have evaluated, or of the final one "
         "after completion",
     )
     confusion_matrices: list[ConfusionMatrix] = Field(
@@ -283,7 +283,7 @@ class FederationDocument(_Document):
     )
     roc_curves: list[RocCurve] = Field(default=[], description="ROC curves of the same versions")
     calibration_curves: list[CalibrationCurve] = Field(default=[], description="Their calibration, for up to 8 labels")
-    global_model: GlobalModel | None = Field(default=None, description="The newest version, or the published one")
+    global_model: GlobalModel | None = Field(default=None, description="The newest version, or the final one")
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     compiling: KernelProgress | None = Field(
         default=None, description="Kernels that are ready and needed, while a machine's first run compiles them"

@@ -13,7 +13,7 @@ class RunReason(StrEnum):
     PAUSED = "Paused"
     """A user has paused the run; the next round begins when it is resumed."""
     DELIVERING_MODEL = "DeliveringModel"
-    """Training has ended, and the published model is being copied to spec.output."""
+    """Training has ended, and the final model is being copied to spec.output."""
     STOPPED = "Stopped"
     """A user has stopped the run before its end."""
     PARENT_ENDED = "ParentEnded"

@@ -42,7 +42,7 @@ class FedNovaSpec(SpecModel):
     """What FedNova must know of local training."""
 
     local_momentum: DecimalBelowOne = "0"
-    """Momentum of the learners' SGD, at least 0 and below 1. FedProx's term is left out of the normalisation, which is
+    """Momentum of the learners' SGD, at least 0 and below 1. The normalisation ignores FedProx's penalty, which is
     a good approximation if proximalMu · learningRate · steps is small."""
 
 

@@ -30,7 +30,7 @@ class InitialModelSpec(SpecModel):
 
     from_: Annotated[InitialModelSource, Field(alias="from")] = InitialModelSource.FIRST_LEARNER
     """FirstLearner: the first learner by name uploads the initial weights of its class. File, Url: a safetensors file
-    with all tensors of the learners' model. Federation: the published model of an earlier federation."""
+    with all tensors of the learners' model. Federation: the final model of an earlier federation."""
 
     file: FilePath | None = None
     """Path of a safetensors file in the controller's pod, on a volume of spec.controller.volumes. With `metisfl run`, a

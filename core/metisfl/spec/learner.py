@@ -54,7 +54,7 @@ class LearnerSpec(SpecModel):
     warning, because sites may have classes of their own."""
 
     withhold_model: bool | None = None
-    """Do not send the published model to sites that ask for it with `metisfl join --output`. They still receive every
+    """Do not send the final model to sites that ask for it with `metisfl join --output`. They still receive every
     version that they train or evaluate."""
 
 

@@ -36,11 +36,11 @@ class OutputSpec(SpecModel):
     url: OutputUrl
     """Destination: s3://bucket/prefix, gs://bucket/prefix, az://container/prefix (the name of the account is in the
     Secret), abfss://container@account.dfs.core.windows.net/prefix or file:///path. Models are written to a folder in it
-    that is named after the federation. Put credentials in the Secret, not in the URL. The line to the store must carry
-    at least 64 KiB/s."""
+    that is named after the federation. Put credentials in the Secret, not in the URL. The network link to the store
+    must carry at least 64 KiB/s."""
 
     versions: OutputVersions = OutputVersions.FINAL
-    """Final: only the published model, at the end. Best: also the best version (evaluation.best), at the end. All:
+    """Final: only the final model, at the end. Best: also the best version (evaluation.best), at the end. All:
     also each committed version, except those that are deleted from the volume before they are copied."""
 
     secret_ref: SecretRef | None = None

@@ -102,7 +102,7 @@ class LearnersStatus(StatusModel):
 
 
 class MetricStatus(StatusModel):
-    """One metric of the newest evaluated model version, or of the published one."""
+    """One metric of the newest evaluated model version, or of the final one."""
 
     name: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """Name of the metric, as reported by the learners' `evaluate`."""
@@ -151,7 +151,7 @@ class EvaluatorsStatus(StatusModel):
 
 
 class GlobalModelStatus(StatusModel):
-    """The newest committed model version, or the published one."""
+    """The newest committed model version, or the final one."""
 
     version: _Count
     """Number of the round that created it. 0 is the initial model."""

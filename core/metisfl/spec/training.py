@@ -28,7 +28,7 @@ class TrainingSpec(SpecModel):
     """Step size of the learners' optimiser, as a decimal string."""
 
     proximal_mu: DecimalString = "0"
-    """FedProx (arXiv 1812.06127): weight mu of the proximal term mu / 2 · |w - w_global|², which is added to each
+    """FedProx (arXiv 1812.06127): weight mu of the penalty mu / 2 · |w - w_global|², which is added to each
     learner's loss and keeps the weights close to the global model that training started from. 0 disables it."""
 
     seed: Annotated[int, Field(ge=0, le=2_147_483_647)] | None = None

@@ -70,7 +70,7 @@ class Preparation(BaseModel):
             if table.has_statistics:
                 raise ValueError(
                     "its file does not say how its inputs were scaled. Use a file that a federation with spec.table "
-                    "has published, or set table.statistics to Disabled and table.scaling to Range or None"
+                    "has saved, or set table.statistics to Disabled and table.scaling to Range or None"
                 )
             return cls.of(table, None)
         trained = cls.model_validate_json(stored)

@@ -33,7 +33,7 @@ class Capability:
     """The first release that supports it."""
 
     meaning: str
-    """What a peer without it cannot do, such as "add FedProx's term to its gradients"."""
+    """What a peer without it cannot do, such as "add FedProx's penalty to its gradients"."""
 
     of_class: bool = False
     """Whether it depends on the learner's class, which declares it in `supports`. Otherwise, every learner and
@@ -47,7 +47,7 @@ PROXIMAL_TERM = Capability(
     pb.CAPABILITY_PROXIMAL_TERM,
     name="ProximalTerm",
     since="0.1.0",
-    meaning="add FedProx's term to its gradients",
+    meaning="add FedProx's penalty to its gradients",
     of_class=True,
 )
 CONTROL_VARIATES = Capability(

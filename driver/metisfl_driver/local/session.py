@@ -254,7 +254,7 @@ class Session:
             # An aggregator has no script, and the run does not need an evaluator that has ended earlier.
             needed = name in self._direct and not self._evaluates(name)
             if saving and code != 0 and (needed or code == LearnerExit.SCRIPT_UNFINISHED):
-                message = f"the model is published, but the script of {name} failed after its loop or was stopped"
+                message = f"the final model is saved, but the script of {name} failed after its loop or was stopped"
                 raise ScriptUnfinishedError(f"{message}, so what it saves may be missing or incomplete", name)
 
     def _exit_codes(self, seconds: float) -> dict[str, int | None]:

@@ -157,13 +157,13 @@ class Aggregator(Learner):
             return
         privacy = self._group.call(self._controller.federation).privacy
         if privacy and plan.has_unreported and not privacy.epsilon:
-            self.context.warn("BudgetRecordLost", "the group has no record of a training that it may have begun")
+            self.context.warn("BudgetRecordLost", "the group has lost track of a training that it may have begun")
         elif (
             privacy
             and is_behind(privacy.epsilon, plan.reported_epsilon)
             and (privacy.epsilon or "metrics" in privacy.covers)
         ):
-            self.context.warn("BudgetRecordLost", "the group's record has less ε than this aggregator has reported")
+            self.context.warn("BudgetRecordLost", "the group has counted less ε than this aggregator has reported")
 
     def federation_ended(self, reason: str) -> None:
         end = EndRequest(complete=reason.startswith(FederationState.COMPLETE), message=reason.partition(": ")[2])

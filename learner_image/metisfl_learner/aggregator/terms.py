@@ -98,7 +98,7 @@ def _check_budget(terms: GroupTerms, response: pb.JoinResponse) -> None:
     inherited = terms.settings.get(DIFFERENTIAL_PRIVACY)
     budget = None if inherited is None else differential_privacy_of(DifferentialPrivacySpec.model_validate(inherited))
     if (budget or pb.DifferentialPrivacy()) != response.differential_privacy:
-        raise ValueError(f"{DIFFERENTIAL_PRIVACY} differs between the aggregator's terms and its group's")
+        raise ValueError(f"{DIFFERENTIAL_PRIVACY} differs between the aggregator's settings and its group's")
 
 
 def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> None:
@@ -108,7 +108,7 @@ def _check_analyses(settings: Mapping[str, Any], response: pb.JoinResponse) -> N
         (inherited or _expressions(settings) or _expressions(json.loads(response.table or "{}")))
         and read_table(_declaration(settings)) != read_table(response.table)
     ):
-        raise ValueError("the analyses or their table differ between the aggregator's terms and its group's")
+        raise ValueError("the analyses or their table differ between the aggregator's settings and its group's")
 
 
 def _expressions(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -4,7 +4,7 @@
 learner's process and starts the script. Both sides only share a folder, see `exchange`.
 
 That folder is in the state directory. It needs room for three copies of the trained tensors, one of the frozen ones,
-and the published model.
+and the final model.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def rounds(
     keep: Iterable[Any] | None = None,
 ) -> Iterator[Epoch]:
     """Replaces `range(epochs)` in a training loop. A round begins with the global model in `model`, runs the loop's
-    body `training.epochs` times, and sends the model. After the loop, `model` is the published version.
+    body `training.epochs` times, and sends the model. After the loop, `model` is the final version.
 
     - `model`: a torch module, also in DistributedDataParallel, sharded by FSDP2, or compiled. Or a dictionary of NumPy
       arrays, which are changed in place; read-only arrays are frozen.
@@ -54,7 +54,7 @@ def rounds(
     has no effect on them. The saved learning rate replaces the one in the code. The state directory needs room for
     three copies of them, or four with overlap.
 
-    There is no published model if the federation fails or sets `learner.withholdModel`. There is none behind an
+    There is no final model if the federation fails or sets `learner.withholdModel`. There is none behind an
     aggregator either, unless the script runs on the machine of `metisfl join --aggregate`.
 
     If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
@@ -66,10 +66,10 @@ def rounds(
     When the federation ends, also by `targetMetric` or `plateau`, a script has 30 minutes to finish its round
     (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
 
-    Without a published model, the script exits with status 1, and the code after its loop does not run.
+    Without a final model, the script exits with status 1, and the code after its loop does not run.
 
     Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
-    ends without a published model.
+    ends without a final model.
     """
     if (exchange := Exchange.of_script()) is None:
         return (Epoch(index, index + 1) for index in range(alone))

@@ -53,7 +53,7 @@ class ScriptLearner(Learner):
         self._command = command
         self._save_seconds = context.number("saveSeconds", SAVE_SECONDS)
         self.published = False
-        """Whether the site has the published model, so that the script must get it and finish."""
+        """Whether the site has the final model, so that the script must get it and finish."""
         self._ended = False
         self._states = KeptStates(context)
         self._untrained_state: str | None = None
@@ -88,7 +88,7 @@ class ScriptLearner(Learner):
     def finish(cls) -> None:
         """When the learner's process ends: wait for the code after the script's loop, and end the script.
 
-        Raises ScriptError if the site has the published model, and that code has not run to its end.
+        Raises ScriptError if the site has the final model, and that code has not run to its end.
         """
         if cls._current is not None and (problem := cls._current._close()):
             raise ScriptError(f"{problem}, so what it saves may be missing or incomplete")
@@ -158,10 +158,10 @@ class ScriptLearner(Learner):
         return Evaluation(result.pop("examples", self.test_examples), **result)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
-        raise ScriptError("a script has no export: save the model after its loop, where it is the published one")
+        raise ScriptError("a script has no export: save the model after its loop, where it is the final one")
 
     def publish(self, file: Path) -> None:
-        """End the script's loop with the published model. It then has parameter `saveSeconds` to finish."""
+        """End the script's loop with the final model. It then has parameter `saveSeconds` to finish."""
         with file.open("rb") as opened:
             model = mapped(opened)
         weights = {name: model[name] for name in self._described["sent"] if name not in self.ties}
@@ -263,7 +263,7 @@ class ScriptLearner(Learner):
         ScriptLearner._current = None
         try:
             if not self._ended:
-                return "the script was stopped before it got the published model" if self.published else ""
+                return "the script was stopped before it got the final model" if self.published else ""
             if self._job.wait(2) is None:
                 self.context.logger.info("waiting up to %.0f s for the script to finish", self._save_seconds)
             if (status := self._job.wait(self._save_seconds)) is None:

@@ -101,7 +101,7 @@ class Rounds(TrainerCallback):
         vars(control).update(flags)
         if epoch is None:
             if self._last_step is None:
-                # A Trainer takes one step before it looks at the flag, which would change the published model.
+                # A Trainer takes one step before it looks at the flag, which would change the final model.
                 self._trainer.optimizer.step = lambda *_, **__: None
             self._last_step, control.should_training_stop = None, True
             return
@@ -176,7 +176,7 @@ def _check(trainer: Any) -> None:
             "FSDP1 and DeepSpeed keep their own copies of the weights, which would ignore the global model; use FSDP2"
         )
     if trainer.args.load_best_model_at_end:
-        raise ValueError("load_best_model_at_end would replace the published model; use evaluation.best in the spec")
+        raise ValueError("load_best_model_at_end would replace the final model; use evaluation.best in the spec")
     if trainer.args.auto_find_batch_size:
         raise ValueError("auto_find_batch_size starts training again in the middle of a round; set the batch size")
     if isinstance(trainer.eval_dataset, dict):

@@ -1,4 +1,4 @@
-"""Downloads the published model after STOP, checks and decrypts it, and stores it at the site."""
+"""Downloads the final model after STOP, checks and decrypts it, and stores it at the site."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ MAX_ATTEMPTS = 5
 
 
 class _Download(FrozenDownload):
-    what = "the published model"
+    what = "the final model"
 
     def __init__(self, published: pb.PublishedModel, file: BinaryIO) -> None:
         super().__init__(published.sha256, published.size, file)
@@ -43,7 +43,7 @@ class _Download(FrozenDownload):
 class ModelOutput:
     """The folder of `metisfl join --output`. `key`: the model key, if models are encrypted.
 
-    `link`: a path that a site's aggregator shares with its learners, whose controller does not have the published
+    `link`: a path that a site's aggregator shares with its learners, whose controller does not have the final
     model. The aggregator links its file there before it ends the group. The site removes the link when it starts.
     """
 
@@ -60,7 +60,7 @@ class ModelOutput:
         self._attempts = 0
         self._why_not = ""
         self.stored: Path | None = None
-        """The file, once it has the published model."""
+        """The file, once it has the final model."""
         self.result = ""
         """What has become of the model, once the federation has ended."""
         try:
@@ -92,7 +92,7 @@ class ModelOutput:
         try:
             if self._download is None or self._download.published != published:
                 self._download = _Download(published, tempfile.TemporaryFile(dir=self._file.parent))  # noqa: SIM115
-            self._log.info("downloading the published model: version %d, %d bytes", published.version, published.size)
+            self._log.info("downloading the final model: version %d, %d bytes", published.version, published.size)
             await self._continue(client, lease_id, self._download)
             with self._download.file as arrived:
                 sha256 = await asyncio.to_thread(self._store, arrived, published)
@@ -115,7 +115,7 @@ class ModelOutput:
             self._attempts = 0 if download.arriving.received > before else self._attempts + 1
             if self._attempts >= MAX_ATTEMPTS:
                 download.file.close()
-                raise FatalError(ExitCode.UNREACHABLE, f"the published model cannot be downloaded: {why}") from None
+                raise FatalError(ExitCode.UNREACHABLE, f"the final model cannot be downloaded: {why}") from None
             if isinstance(error, TransferError):
                 raise StreamClosedError(why) from error
             raise
@@ -134,9 +134,9 @@ class ModelOutput:
                     file.write(piece)
                 if digest.hexdigest() != published.sha256:
                     problem = f"its SHA-256 is {digest.hexdigest()}, and the controller has announced another"
-                    raise FatalError(ExitCode.UNEXPECTED, f"the published model was not stored: {problem}")
+                    raise FatalError(ExitCode.UNEXPECTED, f"the final model was not stored: {problem}")
         except EncryptionError as error:
-            raise FatalError(ExitCode.UNEXPECTED, f"the published model was not stored: {error}") from None
+            raise FatalError(ExitCode.UNEXPECTED, f"the final model was not stored: {error}") from None
         if self._key is None:
             return digest.hexdigest()
         with self._file.open("rb") as stored:

@@ -202,7 +202,7 @@ class TaskRunner:
         self._cancel_uploads()
 
     async def publish(self, file: Path) -> None:
-        """Give a script the published model. It may first have to finish a cancelled task, or start again."""
+        """Give a script the final model. It may first have to finish a cancelled task, or start again."""
         if not isinstance(learner := self._prepared.learner, ScriptLearner):
             return
         learner.published = True
@@ -210,7 +210,7 @@ class TaskRunner:
             async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
                 await self._worker.run(lambda: learner.publish(file))
         except Exception as error:  # noqa: BLE001 - the federation has ended, and the model is stored
-            self._log.error("the script did not get the published model, which is in %s: %s", file, explain(error))
+            self._log.error("the script did not get the final model, which is in %s: %s", file, explain(error))
 
     async def notify_end(self, reason: str) -> None:
         """Tell the learner that the federation has ended, unless its code is busy for too long."""

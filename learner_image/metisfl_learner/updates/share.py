@@ -53,7 +53,7 @@ class Share:
             raise LearnerError(
                 "task.privacy.submit() got a larger sum than clipped gradients can have, so ε would be too low and it "
                 "is not sent; pass the result of task.privacy.clipped_sum(), which is in multiples of clip_norm, and "
-                "pass terms such as weight decay as `penalty`"
+                "pass regularisers such as weight decay as `penalty`"
             )
         # With new noise under its second name, a tied tensor would be released twice.
         named = {each.name: integers[ties.get(each.name, each.name)] for each in trained}

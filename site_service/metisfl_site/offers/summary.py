@@ -82,7 +82,7 @@ def asked(offer: Offer, own_parameters: Mapping[str, str]) -> Iterator[str]:
         )
         if terms.trains:
             yield _row("training", _training(terms))
-        yield _row("result", f"the published model is {'withheld' if terms.withhold_model else 'stored at this site'}")
+        yield _row("result", f"the final model is {'withheld' if terms.withhold_model else 'stored at this site'}")
     else:
         yield _row("result", f"{terms.kind.facts.result}, which the coordinator gets; no model is trained")
     yield _row("connects to", offer.bundle.spec.endpoint)

@@ -90,7 +90,7 @@ async def test_a_learner_whose_code_cannot_do_what_the_spec_asks_for_is_refused_
             await table.player("a-0").join(capabilities=[])
         code, details = refusal(error)
         assert code is grpc.StatusCode.FAILED_PRECONDITION
-        assert details.startswith("training.proximalMu is 0.1, and this learner's class does not add FedProx's term")
+        assert details.startswith("training.proximalMu is 0.1, and this learner's class does not add FedProx's penalty")
         (learner,) = (await table.status())["learners"]
         assert (learner["id"], learner["message"]) == ("a-0", details)
         await table.player("a-0").join(capabilities=[pb.CAPABILITY_PROXIMAL_TERM])

@@ -109,7 +109,7 @@ def test_the_code_after_the_loop_must_run_to_its_end(start, tmp_path):
         ScriptLearner.finish()
 
     start(zeros("w")).published = True
-    with pytest.raises(ScriptError, match="stopped before it got the published model"):
+    with pytest.raises(ScriptError, match="stopped before it got the final model"):
         ScriptLearner.finish()
 
     stopped = threading.Event()

@@ -72,7 +72,7 @@ def test_a_release_without_a_capability_is_told_which_one_has_it() -> None:
 
 def test_a_class_without_a_capability_is_told_how_to_name_it() -> None:
     assert refusal(NEEDS, [1000], "learner") == (
-        "training.proximalMu is 0.1, and this learner's class does not add FedProx's term to its gradients (capability "
-        "ProximalTerm): set proximalMu to 0, or have the class do it and name Capability.PROXIMAL_TERM in its "
-        "`supports`, as TorchLearner and NumpyLearner do"
+        "training.proximalMu is 0.1, and this learner's class does not add FedProx's penalty to its gradients "
+        "(capability ProximalTerm): set proximalMu to 0, or have the class do it and name Capability.PROXIMAL_TERM "
+        "in its `supports`, as TorchLearner and NumpyLearner do"
     )

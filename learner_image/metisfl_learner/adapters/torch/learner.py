@@ -111,8 +111,8 @@ class TorchLearner(ModuleLearner):
     - A scheduler assumes that all earlier rounds were as long as the current one. With `training.steps`, each round
       counts as one epoch.
     - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. They are
-      then trained and published as float32, and an `initialModel` must store them as float32, too.
-    - The tensors of a model in torch.compile or DataParallel are published without the prefixes `_orig_mod.` and
+      then trained and saved as float32, and an `initialModel` must store them as float32, too.
+    - The tensors of a model in torch.compile or DataParallel are saved without the prefixes `_orig_mod.` and
       `module.`, unless your class overrides `train` or `evaluate`.
 
     The learner needs memory for two more copies of the model than a plain training loop, or three if you override
@@ -154,7 +154,7 @@ class TorchLearner(ModuleLearner):
         move_to_device(context, model, loss)
         self._converted_to_float32 = needs_float32(model, optimizer, mixed_precision)
         if self._converted_to_float32:
-            context.logger.info("the model's float16 parameters are trained and published as float32")
+            context.logger.info("the model's float16 parameters are trained and saved as float32")
             required = convert_to_float32(model)
             mixed_precision = mixed_precision or required
         super().__init__(context, model, send)
@@ -281,7 +281,7 @@ class TorchLearner(ModuleLearner):
         return {name: WeightedFloat(mean) for name, mean in self._default_means(outputs, targets).items()}
 
     def loss_terms(self, batch: Any) -> int:
-        """How many terms the loss of a batch is the mean of: its examples or, in a dictionary, its labelled tokens.
+        """How many values the loss of a batch averages: its examples or, in a dictionary, its labelled tokens.
 
         Override it for other losses. It is not used for those that call a classification loss of PyTorch.
         """

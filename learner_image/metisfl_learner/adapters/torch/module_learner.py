@@ -149,7 +149,7 @@ class ModuleLearner(Learner):
             self.context.warn(
                 "FrozenTensorChanged",
                 f"training has changed '{names[0]}', which is frozen and not sent in each round, so the metrics are "
-                "not those of the published model; pass send='all'",
+                "not those of the final model; pass send='all'",
             )
 
     @contextmanager

@@ -62,7 +62,7 @@ async def test_a_version_whose_file_is_gone_is_not_published(tmp_path: Path) -> 
             assert await committed.publishable(wanted, "reached") == (wanted, "reached")
         assert await committed.publishable(1, "reached") == (
             4,
-            "reached; that version is no longer stored, so version 4 is published",
+            "reached; that version is no longer stored, so version 4 is the final model",
         )
         assert await committed.publishable(None, "failed") == (None, "failed")
     finally:
