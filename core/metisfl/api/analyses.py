@@ -34,32 +34,34 @@ class ProblemReason(StrEnum):
     ROWS_LEFT_OUT = "RowsLeftOut"
     """Some rows lack a value that is needed, and were left out."""
     SITES_LEFT_OUT = "SitesLeftOut"
-    """Some sites have no row that the analysis can use, for example because they never record one of its columns. The
+    """Some sites have no row that the analysis can use, for example because they never measure one of its columns. The
     message names the columns that a site lacks. It also names the site, except with masks or after a restart of the
     controller."""
     TOO_FEW_ROWS = "TooFewRows"
     """There is no model, because there are fewer than minCount rows, or fewer than three rows for each term. Trees need
     twice minCount rows, and also have this problem if they find no split."""
     TOO_FEW_EVENTS = "TooFewEvents"
-    """With fewer than ten events for each term, the result is still complete. With fewer than minCount events, there is
-    no model, or no curve and no test. For Binomial, the same limit applies to non-events. It applies to all rows
-    together, and to each curve. If a model has only one column, it also applies to each value of that column, and then
-    covers every Glm whose outcome is 0 or 1."""
+    """If there are fewer than ten events for each term, this is only a caution, and the result is complete. If there
+    are fewer than minCount events, the model, or the curve and its test, are withheld. For Binomial, the same limit
+    applies to non-events. The limit applies to all rows together, and to each curve. If a model has only one column, it
+    also applies to each value of that column, and then covers every Glm whose outcome is 0 or 1."""
     SMALL_GROUP = "SmallGroup"
-    """A value has fewer than minCount rows. A table hides cells, and KaplanMeier withholds the curve and the
-    tests. A regression hides the value's coefficient. It has no model if the column is part of an interaction."""
+    """A value of a categorical column occurs in fewer than minCount rows. A table hides cells, and KaplanMeier
+    withholds the curve and the tests. A regression hides the value's coefficient, or the whole model if the column is
+    part of an interaction."""
     FEW_ROWS_DOMINATE = "FewRowsDominate"
-    """Fewer than minCount rows make up a number, or a combination of a model's columns. The mean or the model is
-    withheld."""
+    """Fewer than minCount rows account for nearly all of a numeric column, or of a linear combination of a model's
+    columns. The mean or the model would reveal their values, and is withheld."""
     FEW_SITES = "FewSites"
     """Under masks, fewer than minContributors sites have a group, a value, or a combination of a model's columns."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
     """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply.
     A Custom analysis with masks has this problem if a column has only one value at some site."""
     COLLINEAR = "Collinear"
-    """A term is constant or follows from earlier ones, in Cox also within each site. It has no estimate. If a category
-    loses only some values in this way, the terms that cannot be told apart from these have no estimate either. A
-    collinear value is therefore never merged into the reference."""
+    """A term is constant, or is a linear combination of earlier terms, and so has no estimate. For Cox, this is also
+    checked within the sites. If only some values of a categorical column are collinear, the terms that cannot be
+    distinguished from them have no estimate either. A collinear value is therefore never merged into the reference
+    category."""
     SEPARATION = "Separation"
     """A term predicts some outcomes perfectly, and has no estimate."""
     NO_CONVERGENCE = "NoConvergence"
@@ -73,36 +75,41 @@ class ProblemReason(StrEnum):
     happens if sites use two different units, or with values such as viral loads, whose lower quartile is small compared
     with the rounding."""
     COUNTS_WITHHELD = "CountsWithheld"
-    """The rows and events of some categories' values are rounded or hidden, or the model lacks its sum of events."""
+    """The numbers of rows and events are rounded or hidden for some values of categorical columns, or the model's total
+    number of events is hidden."""
     SITES_CONFOUND = "SitesConfound"
-    """Site intercepts would move an estimate of a pooled Glm, or of a Cox with a shared baseline, by more than half a
-    standard error; the problem names no terms if it is only known that the sites' outcomes differ. Or only
-    different sites have the rows that a term compares. Or the sites differ in the treatment more than the model
-    of the weights explains."""
+    """Differences between the sites may bias an estimate. There are three cases. (1) Adding site intercepts would move
+    an estimate of a pooled Glm, or of a Cox model with a shared baseline, by more than half a standard error. No terms
+    are named if it is only known that the sites' outcomes differ. (2) The groups that a term compares are at different
+    sites. (3) The treatment differs between the sites more than the propensity model explains."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
     """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
     SMALL_SAMPLE = "SmallSample"
-    """Clustered errors rest on fewer than 30 effective persons, or 15 in a group; or logistic site intercepts on fewer
-    than 20 rows each. Or, for heterogeneity with robust or clustered errors, a site has so few persons."""
+    """Clustered standard errors are based on fewer than 30 effective persons, or on fewer than 15 in a group. For
+    heterogeneity with robust or clustered errors, these limits apply to each site. The problem also occurs if the site
+    intercepts of a logistic model are based on fewer than 20 rows each."""
     NOT_PROPORTIONAL = "NotProportional"
     """The test of proportional hazards of all terms has p below 0.01, or that of one of k terms below 0.01 / k."""
     HAZARDS_NOT_TESTED = "HazardsNotTested"
-    """A term has no such test, because a few events make it up, or because the model has more than 80 terms."""
+    """Proportional hazards were not tested for a term, because the test would reveal the times of a few events, or
+    because the model has more than 80 terms."""
     NO_WEIGHTS = "NoWeights"
-    """The propensity model lacks an estimate, a few rows or sites carry a treatment group, or weights.max sets a few
-    rows apart. There is no result."""
+    """A weighted analysis has no result, for one of three causes. The propensity model lacks an estimate; a treatment
+    group has too few effective rows or sites; or only a few rows of a group have weights on one side of weights.max."""
     WEIGHTS_CAPPED = "WeightsCapped"
     """Some weights were lowered to weights.max."""
     WEIGHTS_OF_OTHER_ROWS = "WeightsOfOtherRows"
     """The propensity model has rows that the weighted analysis leaves out for a missing value."""
     IMBALANCE = "Imbalance"
-    """After weighting, a column of the propensity model has a standardised difference above 0.1, or a withheld one."""
+    """After weighting, a column of the propensity model has a standardised difference above 0.1, or its difference is
+    withheld."""
     NO_HELD_OUT_ROWS = "NoHeldOutRows"
     """Trees have no metrics, because fewer than minCount rows, or rows of one class, are held out."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """Some learners were missing when the analyses began, so the result lacks their rows."""
     TABLE_NOT_COMPARED = "TableNotCompared"
-    """A site has restarted during the analyses without a record of its rows. Results are wrong if they differ."""
+    """A site has restarted during the analyses, and cannot check that its table is the same as before. If the table has
+    changed, the results are wrong."""
     ROWS_REPEATED = "RowsRepeated"
     """Several learners read the same path, so its rows may count several times."""
 

@@ -21,25 +21,26 @@ class WarningReason(StrEnum):
     """No update of this learner is in the model."""
     LEARNER_LOST = "LearnerLost"
     """A learner that had contributed has failed or stopped responding, and rounds were committed without it. With
-    masks, a learner that restarts before its upload can still take part: once in a round, all learners exchange new
-    keys and upload again. With differential privacy or overSelect, or if a contributor has left, that happens only if
-    the quorum needs it."""
+    masks, a learner that restarts before its upload can still take part, because all learners then exchange new keys
+    and upload again, at most once in a round. With differential privacy or overSelect, or if a contributor has left,
+    they do so only if the round would otherwise miss its quorum."""
     TASK_FAILED = "TaskFailed"
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
     TASK_REPEATED = "TaskRepeated"
-    """A learner's code or script crashed, and succeeded in a second attempt at the same task. There is none for
-    work that spends a privacy budget, returns NaN, or has overwritten the weights that it was given."""
+    """A learner's code or script crashed, and succeeded in a second attempt at the same task. A task gets no second
+    attempt if it spends a privacy budget, returns NaN, or has overwritten the weights that it was given."""
     EXAMPLES_LEFT_OUT = "ExamplesLeftOut"
-    """The round that made the final version lacks learners that failed, were lost or missed its deadline. The message
-    gives their share of all training examples. It is not given for selection Poisson, whose participants are
-    secret, or for a simulation whose clients take turns to connect."""
+    """Some learners did not contribute to the round that produced the final version, because they failed, were lost or
+    missed the deadline. The message gives their share of all training examples. This warning does not occur with
+    selection Poisson, whose participants are secret, or in a simulation whose clients take turns to connect."""
     MODEL_DIVERGED = "ModelDiverged"
-    """The loss of the final version is no longer finite, or more than twice the first one. Or it is back above 90 % of
-    the first one, and more than four times the lowest; 1.5 times if the training loss has risen too. If different
-    learners report the losses, as with partial participation, the limit is ten times the first loss. A tenfold training
-    loss also counts, unless the held-out loss has fallen by 10 %. The rule reads the metric `loss`, or another whose
-    name ends with it, or else the training loss of the first and last round. A run without any, such as one with
-    private metrics, is not judged."""
+    """The loss indicates that the final model is unusable. One of four conditions holds. (1) The final loss is NaN or
+    infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and more than four times
+    the lowest loss, or 1.5 times if the training loss has risen too. (4) The training loss has grown tenfold, and the
+    held-out loss has fallen by less than 10 %. If different learners evaluate each version, as with partial
+    participation, a limit of ten times the first loss replaces (2) and (3). The check uses the metric `loss`, or
+    another whose name ends with `loss`, or else the training loss of the first and last round. A run that reports no
+    loss, such as one with private metrics, is not checked."""
     UPDATE_REFUSED = "UpdateRefused"
     """The controller, or in a swarm the learner that merges, could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"
@@ -49,7 +50,8 @@ class WarningReason(StrEnum):
     TRAINING_METRIC_LEFT_OUT = "TrainingMetricLeftOut"
     """A metric of a learner's training is NaN or infinite, so the mean of the round does not include it."""
     VERSIONS_SKIPPED = "VersionsSkipped"
-    """An evaluator was too slow for some versions, which affects the evaluators' mean, the best version or the end."""
+    """An evaluator was too slow, and skipped some versions. This affects the evaluators' mean, the choice of the best
+    version, or when the run ends."""
     POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
     """A pooled metric does not include a learner that has withheld its sums, or whose sums were not finite."""
     MODEL_UNCHANGED = "ModelUnchanged"
@@ -61,27 +63,32 @@ class WarningReason(StrEnum):
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"
-    """Secure aggregation: one learner had at least 90 % of the weight of a sum, which therefore hardly hides it."""
+    """Secure aggregation: one learner had at least 90 % of the total weight in a round, so the sum reveals most of its
+    update."""
     PEERS_NOT_ATTESTING = "PeersNotAttesting"
-    """Identity keys: learners before 0.4.0 take part, so a modified controller could single out an update."""
+    """Identity keys: some learners are older than 0.4.0, so a malicious controller could obtain the update of a single
+    learner."""
     ATTESTATIONS_NOT_PASSED = "AttestationsNotPassed"
-    """Identity keys: with a controller before 0.4.0, a sum stays closed if a contributor is lost after its upload."""
+    """Identity keys: the controller is older than 0.4.0, so the sum of a round cannot be unmasked if a learner is lost
+    after its upload. Upgrade the controller."""
     WRONG_SHARE = "WrongShare"
-    """Secure aggregation: a learner sent a wrong share, which was left out."""
+    """Secure aggregation: a learner sent an invalid secret share during unmasking. The share was ignored."""
     MERGE_FAILED = "MergeFailed"
     """Swarm: a learner was lost, was late or failed in its turn to merge, so the next one was asked."""
     SETTINGS_CHANGED = "SettingsChanged"
-    """Fixed fields differ from those of the archive or claim that is continued, or changed before version 0. Or
-    `--resume` has continued a run with other settings, which the message lists with their first round."""
+    """Fields that normally cannot change differ from those in the archive or volume claim from which the run continues,
+    or were changed before version 0 existed. The warning also occurs if `--resume` continues a run with other settings.
+    The message then lists them, with the first round in which they applied."""
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
-    """The controller cannot know what learners' rows have already cost, so the true ε may exceed the reported one.
-    There are four causes. (1) The run began from an archive, a kept volume, or a model that another federation has
-    trained. (2) Rows have moved between learners, or several learners name the same dataset in their policies
-    (DatasetShared). (3) A learner has lost the record of a cost that the controller does not know (BudgetRecordLost),
-    such as that of private metrics or of a training that it has not reported. (4) A learner that joined late may be an
-    earlier one under a new name, which has not reported its last training or has already evaluated the same version."""
+    """The controller cannot know how much privacy budget has already been spent on the learners' rows, so the true ε
+    may exceed the reported one. There are four causes. (1) The run began from an archive, a kept volume, or a model
+    that another federation has trained. (2) Rows have moved between learners, or several learners name the same dataset
+    in their policies (DatasetShared). (3) A learner has lost track of a cost that the controller does not know either
+    (BudgetRecordLost), such as that of private metrics or of a training task that it has not reported. (4) A learner
+    that joined late may be an earlier learner under a new name, which has not reported its last training task or has
+    already evaluated the same version."""
     STATE_NOT_STORED = "StateNotStored"
     """A custom rule changes a class attribute or a global variable, which a restart of the controller loses."""
     CHANGE_IGNORED = "ChangeIgnored"
@@ -89,7 +96,7 @@ class WarningReason(StrEnum):
     CODE_CHANGED = "CodeChanged"
     """The code in learner.sourceRef was replaced after some rounds, or a learner has returned with other code."""
     CODE_DIFFERS = "CodeDiffers"
-    """Learners have joined with different code. learner.sameCode refuses them instead."""
+    """Learners have joined with different code. Set learner.sameCode to refuse such learners."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
     """Sites have asked for the final model with `metisfl join --output`, and have not stored it."""
     INACTIVE_TIME_COUNTED = "InactiveTimeCounted"
@@ -103,11 +110,11 @@ class WarningReason(StrEnum):
     STATISTICS_INCOMPLETE = "StatisticsIncomplete"
     """The statistics of spec.table were collected without some learners."""
     VALUES_WITHHELD = "ValuesWithheld"
-    """Learners with fewer than table.minCount values in a column are not in its statistics. With secure aggregation,
-    a column that fewer than minContributors learners have has none."""
+    """The statistics of a column leave out learners that have fewer than table.minCount values in it. With secure
+    aggregation, a column gets no statistics if fewer than minContributors learners have it."""
     VALUES_MERGED = "ValuesMerged"
-    """With secure aggregation, the statistics merge values, or round a number, that fewer than minContributors sites
-    have."""
+    """With secure aggregation, fewer than minContributors sites have certain values of a column. The statistics
+    therefore merge these categories with others, or give only the order of magnitude of a numeric column."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
     """A learner of an earlier release could not tell which values it has, so the statistics may show sums of fewer
     than minContributors sites."""
@@ -132,25 +139,28 @@ class WarningReason(StrEnum):
     UPDATES_WEIGHED_AGAIN = "UpdatesWeighedAgain"
     """Secure aggregation: learners reported more examples than their train_examples, so updates were sent again."""
     ROUND_REPEATED = "RoundRepeated"
-    """Secure aggregation: the sum of a round could not be opened or did not fit 16 bits, so its learners trained again.
-    Check values reveal a sum that does not fit. This can happen if a tensor changes 16 times as much as in the previous
-    round. Later rounds leave more room."""
+    """Secure aggregation: the sum of a round could not be unmasked, or overflowed its 16-bit encoding, so the learners
+    trained again. The controller detects an overflow from check values in the uploads. It can occur if a tensor changes
+    16 times as much as in the previous round. Later rounds then use a wider range."""
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
     """Scaffold: a learner lost its control variate or changed its weight, so all variates restarted at zero."""
     CORRECTION_IN_GRADIENTS = "CorrectionInGradients"
-    """Scaffold: a learner's release adds the correction to its gradients, which ruins the model unless its optimiser is
-    plain SGD. Upgrade the learner."""
+    """Scaffold: a learner runs an older release that adds the correction to its gradients. This ruins the model unless
+    the optimiser is plain SGD. Upgrade the learner."""
     TOO_MANY_WARNINGS = "TooManyWarnings"
     """Learners have reported more warnings than the list holds."""
 
     # Learners: state, tables and privacy
 
     MEMBER_IGNORED = "MemberIgnored"
-    """A learner's attribute has the name of an optional member of its base class, but not the documented form."""
+    """A learner has an attribute with the same name as an optional member of its base class, but with another type or
+    signature. The attribute does not override that member."""
     LEARNER_STATE_AHEAD = "LearnerStateAhead"
-    """The federation has returned to an earlier round than the oldest state that a learner has kept."""
+    """The federation was rolled back, and a learner no longer has its own state from that round, only state from later
+    rounds."""
     EVALUATION_STATE_LOST = "EvaluationStateLost"
-    """With overlap: an evaluation has changed what the learner keeps, but the next training had already begun."""
+    """With overlap: an evaluation has changed the state that the learner keeps between rounds. The change is lost,
+    because training for the next round had already begun."""
     OVERLAP_DECLINED = "OverlapDeclined"
     """A learner does not train during the transfers, for example because it has identity keys. Rounds wait for it."""
     LEARNER_STATE_LOST = "LearnerStateLost"
@@ -164,60 +174,68 @@ class WarningReason(StrEnum):
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing."""
     COLUMN_CONSTANT = "ColumnConstant"
-    """A column has one value in all rows of a site, which may be a code for a value that it does not measure. The
-    warning never includes that value."""
+    """A column has the same value in all rows of a site. That value may be a placeholder for something that the site
+    does not measure. The warning never includes the value."""
     VALUES_TAKEN_AS_MISSING = "ValuesTakenAsMissing"
-    """A marker of missing values for all columns of a table, such as 0, is also a possible value of some."""
+    """A value such as 0 is declared to mean "missing" in all columns of a table, but it is also a valid value in some
+    of them."""
     VALUES_BEYOND_BOUNDS = "ValuesBeyondBounds"
     """With private statistics or metrics, values beyond a column's declaration are clipped. Only the site's log and
     `metisfl check` show this warning."""
     SHEET_IGNORED = "SheetIgnored"
-    """A second sheet of a site's workbook has at least half as many of the declared columns, and is not read."""
+    """Only one sheet of a site's workbook is read, but another sheet may also hold data: it has at least half as many
+    of the declared columns."""
     SPLIT_CHANGED = "SplitChanged"
     """A site's data or its split has changed during a run, so the model may have been trained on held-out examples.
-    With private metrics, rows may also have paid for both training and evaluation."""
+    With private metrics, the same rows may also have incurred the privacy costs of both training and evaluation."""
     TABLE_NOT_COMPARED = "TableNotCompared"
-    """A site has restarted during the analyses without a record of its rows. Results are wrong if they differ."""
+    """A site has restarted during the analyses, and cannot check that its table is the same as before. If the table has
+    changed, the results are wrong."""
     SPLIT_ONE_SIDED = "SplitOneSided"
     """A site's table is so small that none of its rows is held out, or all are."""
     EVALUATOR_ROWS = "EvaluatorRows"
-    """An evaluator cannot tell whether learners train on its table, or its site's policy limits it to the held-out
-    rows. It says which rows it uses."""
+    """An evaluator cannot tell whether learners also train on its table, or its site's policy limits it to the held-out
+    rows. The message says which rows it evaluates on."""
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
-    """A site's persons were not counted, so a number in the statistics or a confusion matrix can rest on fewer than
-    minCount persons. This happens with a site of release 0.3.0, and for confusion matrices in a study without exact
-    statistics. Evaluators and learners that join late are not counted either, and warn if their own persons would need
-    a higher limit."""
+    """The distinct persons in a site's table were not counted, so a statistic or a cell of a confusion matrix may be
+    based on fewer than minCount persons. This happens with a site of release 0.3.0, and for confusion matrices in a
+    study without exact statistics. The persons of evaluators, and of learners that join late, are not counted either.
+    These warn if their own data would need a higher threshold."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
-    """A learner's state directory was lost or restored from a backup, and the controller's record cannot replace all of
-    it. The reported ε is then a lower bound."""
+    """A learner no longer knows how much privacy budget it has spent, because its state directory was lost or restored
+    from a backup. The controller knows only a part of that amount, so the reported ε is a lower bound."""
     DATASET_SHARED = "DatasetShared"
-    """Several learners have the same dataset in their policies. The reported ε is then a lower bound."""
+    """The site policies of several learners name the same dataset, so their privacy costs add up. The reported ε is
+    then a lower bound."""
     NOISE_RAISED = "NoiseRaised"
-    """The rest of a site's own privacy budget needs more noise than the federation's settings."""
+    """A site adds more noise than the federation asks for, in order to stay within its own remaining privacy budget."""
     METRICS_WITHHELD = "MetricsWithheld"
     """A site does not send metrics of fewer examples than its policy's minExamples, or private metrics that its
     policy or the budget does not allow."""
     CALIBRATION_MERGED = "CalibrationMerged"
-    """A site has merged bins for table.minCount, so calibration is only an upper bound: calibration_at_most. The bound
-    is the mean of the sites' own errors, with 0.01 added for each site that did not warn. A policy that lists
-    calibration allows both names."""
+    """A site has merged calibration bins to give each at least table.minCount rows. The exact calibration error is
+    therefore unknown, and the upper bound calibration_at_most is reported instead. The bound is the mean of the sites'
+    own errors, with 0.01 added for each site that did not warn. A site policy that allows the metric calibration also
+    allows calibration_at_most."""
     STEPS_NOT_OBSERVED = "StepsNotObserved"
-    """A site's policy limits the rows of a training, and the learner's loop does not show which ones its steps use."""
+    """A site's policy sets a minimum number of examples for training or for a batch. The learner cannot fully enforce
+    it, because it cannot see which examples the training loop uses in each step."""
     STEPS_AVERAGED = "StepsAveraged"
-    """Under a site's minBatchSize, an estimator that takes a step for each example takes their mean for each batch."""
+    """scikit-learn: the estimator normally takes one step for each example. To comply with the site's minBatchSize, it
+    takes the mean of these steps for each batch instead."""
     BASELINE_WITHHELD = "BaselineWithheld"
     """A learner trained no local baseline, because it has differential privacy or runs a script."""
     METRICS_NOT_MASKED = "MetricsNotMasked"
-    """A site's policy requires masks, and lets the site's own exact metrics leave, which masks do not cover."""
+    """A site's policy requires masks, but also allows the site to send its exact metrics. Masks do not hide metrics."""
     SCORES_NOT_MASKED = "ScoresNotMasked"
     """Updates are protected, but the histograms behind auc have neither masks nor noise."""
     GROUP_OUTDATED = "GroupOutdated"
     """The federation has changed, and the group of an external aggregator still uses the earlier parameters."""
     GROUP_NOT_MASKED = "GroupNotMasked"
-    """The group of an external aggregator uses no masks, because it is too small or its own sums are not masked."""
+    """The learners behind an external site's aggregator do not mask their updates, because there are too few of them,
+    or because the aggregator's own uploads are not masked."""
     GROUP_SETTINGS_UNKNOWN = "GroupSettingsUnknown"
     """The controller is of an older release and sends no settings for groups, so the group does not apply them."""
 
@@ -232,13 +250,16 @@ class WarningReason(StrEnum):
     PARAMETER_NOT_READ = "ParameterNotRead"
     """No learner or evaluator that has a parameter has read it, so it may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
-    """A field of spec.training has no effect on a learner, such as batchSize beside its own DataLoader."""
+    """A field of spec.training has no effect on a learner. For example, batchSize is ignored if the learner brings its
+    own DataLoader."""
     APP_SETTINGS_USED = "AppSettingsUsed"
-    """Flower: the Federation file sets a field of spec.training to its default, which the app's own value replaces."""
+    """Flower: the Federation file sets a field of spec.training to its default value, and the app's pyproject.toml has
+    another value. The app's value is used."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"
     """PyTorch: an optimiser trains tensors that are neither sent nor personal, such as a classifier in the loss."""
     METRIC_OF_LOCAL_MODEL = "MetricOfLocalModel"
-    """Lightning: a module logs its best value so far, which only the site's own model has reached."""
+    """Lightning: a module logs the best value of a metric so far. That value was reached by the site's locally trained
+    model, and by no version of the global model."""
 
     # Learners: scripts
 
@@ -256,10 +277,10 @@ class WarningReason(StrEnum):
     NO_STEP_TAKEN = "NoStepTaken"
     """Training changed no weight, for example because mixed precision skipped all steps of the round."""
     SEED_NOT_APPLIED = "SeedNotApplied"
-    """`training.seed` does not decide all random numbers of a learner, so the run cannot be repeated exactly. Its site
-    has joined without `--fixed-seeds`, or has an earlier release."""
+    """`training.seed` does not control all random numbers of a learner, so the run cannot be repeated exactly. The
+    learner's site has joined without `--fixed-seeds`, or runs an earlier release."""
     TERM_NOT_APPLIED = "TermNotApplied"
-    """A learner trained without the term of FedProx or the correction of SCAFFOLD that its task asked for."""
+    """A learner trained without FedProx's proximal penalty or SCAFFOLD's correction, although its task asked for it."""
     METRICS_RENAMED = "MetricsRenamed"
     """Several metrics of a learner would have got the same name, so their special characters are spelled out."""
     GPU_NOT_USED = "GpuNotUsed"
@@ -267,7 +288,8 @@ class WarningReason(StrEnum):
     SCHEDULE_RESTARTS = "ScheduleRestarts"
     """The optimizer's schedule starts at step 0 in every round, because keep_optimizer is not set."""
     OPTIMIZER_CHANGED = "OptimizerChanged"
-    """The optimizer or its parameters differ from those of the kept state, so it starts anew."""
+    """The optimizer or its parameters no longer match the state that was saved in earlier rounds, so the optimizer
+    starts with a new state."""
     AMBIGUOUS_CLASS_AXIS = "AmbiguousClassAxis"
     """PyTorch: the shape of the outputs does not show which axis has the classes; the default loss uses axis 1."""
     LOSS_IS_SUM = "LossIsSum"
@@ -275,7 +297,8 @@ class WarningReason(StrEnum):
     BATCH_NORM_FROZEN = "BatchNormFrozen"
     """PyTorch: these BatchNorm layers are in evaluation mode, so training does not change their statistics."""
     BATCH_NORM_NOT_FROZEN = "BatchNormNotFrozen"
-    """PyTorch: these BatchNorm layers are trained, because they seem to be in evaluation mode only from loading."""
+    """PyTorch: these BatchNorm layers are trained although they were in evaluation mode, because that mode seems to be
+    a side effect of loading the model."""
     BATCH_NORM_IN_MICRO_BATCHES = "BatchNormInMicroBatches"
     """PyTorch: BatchNorm normalises each micro-batch separately, so the steps differ from those of whole batches."""
     LOSS_IN_MICRO_BATCHES = "LossInMicroBatches"
@@ -283,7 +306,8 @@ class WarningReason(StrEnum):
     OPTIMIZER_NOT_USED = "OptimizerNotUsed"
     """With shared noise, a round is one step of plain SGD, without the learner's optimiser and schedule."""
     EXAMPLES_ONE_AT_A_TIME = "ExamplesOneAtATime"
-    """PyTorch: Opacus gives no gradients of single examples for this model, so private training is slower."""
+    """PyTorch: Opacus cannot compute per-example gradients for this model, so private training processes one example at
+    a time, which is slower."""
     LIGHTNING_HOOKS_IGNORED = "LightningHooksIgnored"
     """PyTorch: TorchLearner was given a LightningModule, and only calls its forward()."""
     ADAPTER_NOT_CHECKED = "AdapterNotChecked"
@@ -315,9 +339,11 @@ class WarningReason(StrEnum):
     SCALER_DOES_NOT_FIT = "ScalerDoesNotFit"
     """scikit-learn: the federation's scaler makes some of a site's columns far too large."""
     BUFFERS_TRAINABLE = "BuffersTrainable"
-    """Flower: the federation began with a model whose buffers count as parameters."""
+    """Flower: the federation's initial model treats buffers, such as BatchNorm statistics, as trainable parameters. A
+    server optimiser, overlap or a lossy codec would therefore change them."""
     EARLIER_LAYOUT = "EarlierLayout"
-    """The federation began with a release that confused some of the model's parameters, statistics and constants."""
+    """The federation was started with an older release that misclassified some of the model's tensors as parameters,
+    statistics or constants. Clipping, server optimisers and codecs treat these tensors wrongly."""
     PARAMETER_NOT_IN_STATE = "ParameterNotInState"
     """PyTorch: a parameter needs a gradient, but the model's state_dict() does not have it."""
     FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
@@ -325,7 +351,8 @@ class WarningReason(StrEnum):
     STEPS_ROUNDED = "StepsRounded"
     """The model's weights have 16 bits, and most steps of the first round were too small to change them."""
     INTEGERS_ROUNDED = "IntegersRounded"
-    """A tensor that is sent in each round has integers of 2^40 or more, which a mean may change."""
+    """A tensor that is sent in each round contains integers of 2^40 or more, which may be rounded when they are
+    averaged."""
 
     # The simulator
 
@@ -334,4 +361,5 @@ class WarningReason(StrEnum):
     LEARNER_NOT_KEPT = "LearnerNotKept"
     """Simulation: a Reusable learner cannot be kept across clients, and is created for each task, which is slower."""
     BATCHES_DIFFER = "BatchesDiffer"
-    """Simulation: train() reports another number of batches than its simulated time is based on."""
+    """Simulation: the number of batches that train() reports differs from the number that was used to compute the
+    simulated training time."""
