@@ -10,6 +10,7 @@ import asyncio
 import gc
 import json
 import sys
+import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
@@ -55,6 +56,8 @@ class Load:
     """What to enrol with; each learner has a certificate, and so a connection, of its own."""
     evaluates: bool = True
     """Whether training tasks that ask for metrics get them."""
+    arrivals_file: str | None = None
+    """Where to write, as a JSON object, the `time.time` at which the last learner had the model of each round."""
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -85,6 +88,8 @@ class LoadLearner:
         self._evaluates = evaluates
         self._lease = ""
         self._held: bytes | None = None
+        self.arrivals: dict[int, float] = {}
+        """The `time.time` at which the model of each round had arrived."""
 
     async def join(self) -> None:
         """Connect, and agree on how models travel."""
@@ -117,6 +122,7 @@ class LoadLearner:
                 await self._deliver(task, self._payloads.whole, pb.TrainingReport())
             elif task.kind == pb.TASK_KIND_TRAIN:
                 await self._fetch(task)
+                self.arrivals[task.round] = time.time()
                 if task.evaluate and self._evaluates:
                     await tasks.write(self._evaluation(task))
                 report = pb.TrainingReport(examples=100 + self._ordinal, batches=1, epochs=1, seconds=0.001)
@@ -217,11 +223,12 @@ async def _channel(load: Load, ordinal: int) -> grpc.aio.Channel:
     return await enrolled_channel(load.controller, Path(load.tls_dir), ordinal, options)
 
 
-async def run(load: Load) -> None:
-    """All learners until STOP. Raises what one of them raises."""
+async def run(load: Load) -> dict[int, float]:
+    """Run all learners until STOP, and return when the last one had each round's model. Raises what a learner does."""
     layout = LAYOUTS[load.layout](load.parameters)
     payloads = Payloads(layout)
     joining = asyncio.Semaphore(JOINING)
+    arrivals: dict[int, float] = {}
     gc.collect()
     gc.freeze()
     # Real learners do not share a heap, whose collections would take longer with every learner in it.
@@ -234,15 +241,21 @@ async def run(load: Load) -> None:
             await learner.join()
         async with channel:
             await learner.work()
+        for number, arrival in learner.arrivals.items():
+            arrivals[number] = max(arrival, arrivals.get(number, 0.0))
 
     async with asyncio.TaskGroup() as group:
         for number in range(load.count):
             group.create_task(live(load.first + number))
+    return arrivals
 
 
 def main() -> None:
     keep_chunk_memory(one_arena=True)
-    uvloop.run(run(Load(**json.loads(sys.argv[1]))))
+    load = Load(**json.loads(sys.argv[1]))
+    arrivals = uvloop.run(run(load))
+    if load.arrivals_file:
+        Path(load.arrivals_file).write_text(json.dumps(arrivals))
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import json
 import statistics
 import tempfile
 import time
@@ -15,6 +16,7 @@ from typing import Any
 
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl_bench.certificates import environment, for_references, prepared
+from metisfl_bench.cpu_time import CpuLog
 from metisfl_bench.isolation import memory_cgroup, network
 from metisfl_bench.layouts import LAYOUTS
 from metisfl_bench.load import GROUP, Load
@@ -70,6 +72,8 @@ def run(bench: RoundBench, tell: Progress) -> dict[str, Any]:
             "round_seconds_min": min(timed),
             "round_seconds": timed,
             "phase_seconds": phases(measured.documents[1:]),
+            "dispatch_seconds_median": statistics.median(measured.dispatch_seconds[1:]),
+            "controller_cpu_seconds_mean": measured.cpu_seconds / len(timed),
             "kernel_seconds_mean": measured.kernel_seconds / len(measured.documents),
             "bytes_moved": bytes_moved,
             "bytes_per_second": bytes_moved / seconds,
@@ -121,6 +125,10 @@ class _Measured:
     peak_bytes: int
     anonymous_bytes: int
     state: str
+    cpu_seconds: float
+    """The controller's CPU time in all rounds after the first."""
+    dispatch_seconds: list[float]
+    """For each round, the time from its start until the last learner had the model."""
 
 
 def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
@@ -144,20 +152,43 @@ def _rounds(bench: RoundBench, directory: Path, tell: Progress) -> _Measured:
         tell("starting the load")
         loads = [
             stack.enter_context(process(["-m", "metisfl_bench.load", load.to_json()], directory))
-            for load in _loads(bench, running.grpc, tls_dir)
+            for load in _loads(bench, running.grpc, tls_dir, directory)
         ]
-        anonymous = wait_for_rounds(running, loads, setup.rounds, bench.timeout_seconds, tell)
+        processes = [running.process.popen.pid]
+        with CpuLog(processes) as cpu:
+            anonymous = wait_for_rounds(running, loads, setup.rounds, bench.timeout_seconds, tell)
         documents = running.rounds()
         state = running.get("/v1/federation")["state"]
         if len(documents) != setup.rounds:
             raise BenchError(f"{len(documents)} of {setup.rounds} rounds were committed; the federation is {state}")
         kernel_seconds = running.metric("metisfl_aggregation_seconds_sum")
-        return _Measured(documents, kernel_seconds, running.memory("VmHWM"), anonymous, state)
+        _, start, *_, end = borders(documents)
+        cpu_seconds = cpu.between(processes, start.timestamp(), end.timestamp())
+        dispatch = _dispatch_seconds(documents, directory)
+        return _Measured(documents, kernel_seconds, running.memory("VmHWM"), anonymous, state, cpu_seconds, dispatch)
 
 
-def _loads(bench: RoundBench, address: str, tls_dir: str | None) -> list[Load]:
+def _dispatch_seconds(documents: list[dict[str, Any]], directory: Path) -> list[float]:
+    loads = [json.loads(path.read_text()) for path in directory.glob("arrivals-*")]
+    seconds = []
+    for document in documents:
+        last = max(arrivals[str(document["number"])] for arrivals in loads)
+        seconds.append(last - datetime.fromisoformat(document["startedAt"]).timestamp())
+    return seconds
+
+
+def _loads(bench: RoundBench, address: str, tls_dir: str | None, directory: Path) -> list[Load]:
     def load(first: int, count: int) -> Load:
-        return Load(address, first, count, bench.layout, bench.parameters, bench.shared_connection, tls_dir=tls_dir)
+        return Load(
+            address,
+            first,
+            count,
+            bench.layout,
+            bench.parameters,
+            bench.shared_connection,
+            tls_dir=tls_dir,
+            arrivals_file=str(directory / f"arrivals-{first}"),
+        )
 
     if bench.process_per_learner:
         return [load(number, 1) for number in range(bench.learners)]

@@ -26,6 +26,7 @@ def test_rounds_against_bare_sockets_and_streams() -> None:
     assert len(result["round_seconds"]) == 2
     assert result["round_seconds_min"] <= result["round_seconds_median"]
     assert {"train", "aggregate", "commit"} <= result["phase_seconds"].keys()
+    assert 0 < result["dispatch_seconds_median"] < result["phase_seconds"]["train"]
     assert result["kernel_seconds_mean"] > 0
     assert result["controller_peak_rss_mb"] > 10
     for reference in ("sockets", "stream"):
