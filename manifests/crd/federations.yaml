@@ -1880,7 +1880,8 @@ spec:
                     storage:
                       description: Keep each learner's state directory on a volume of its own, so that it survives the replacement
                         of the pod. The directory holds, for example, the certificate, personal tensors, control variates
-                        and the privacy budget that was spent. By default, it is deleted with the pod.
+                        and the privacy budget that was spent. By default, it is deleted with the pod. You can add storage
+                        later, which replaces the pods, but you cannot remove it.
                       properties:
                         size:
                           description: 'Size of the volume. Rule Scaffold and codec TopK, for example, each store 4 bytes
@@ -1906,8 +1907,8 @@ spec:
                       || self.aggregator.levels == oldSelf.aggregator.levels))
                     message: aggregator (learners, levels) is fixed when the federation is created; to change it, create another
                       federation
-                  - rule: has(self.storage) == has(oldSelf.storage)
-                    message: storage cannot be added or removed later; to change that, create another federation
+                  - rule: has(self.storage) || !has(oldSelf.storage)
+                    message: storage cannot be removed later; to change that, create another federation
                 maxItems: 100
                 minItems: 1
                 type: array

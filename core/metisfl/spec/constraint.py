@@ -56,7 +56,7 @@ class Fixed:
     path: tuple[str, ...]
     field: str
     presence: bool = False
-    """Only the presence of the field is fixed, not its value."""
+    """The field can be added and changed, but not removed."""
     members: tuple[str, ...] = ()
     """The field is an object, and only its presence and these members are fixed."""
 
@@ -66,13 +66,13 @@ class Fixed:
 
     def same(self, old: Json, new: Json) -> bool:
         if self.presence:
-            return (self.field in old) == (self.field in new)
+            return self.field in new or self.field not in old
         return bool(self.fixed_part(old.get(self.field)) == self.fixed_part(new.get(self.field)))
 
     @property
     def message(self) -> str:
         if self.presence:
-            return f"{self.field} cannot be added or removed later; to change that, create another federation"
+            return f"{self.field} cannot be removed later; to change that, create another federation"
         what = f"{self.field} ({', '.join(self.members)})" if self.members else self.field
         return f"{what} is fixed when the federation is created; to change it, create another federation"
 
@@ -80,7 +80,7 @@ class Fixed:
     def cel(self) -> str:
         new, old = f"self.{self.field}", f"oldSelf.{self.field}"
         if self.presence:
-            return f"has({new}) == has({old})"
+            return f"has({new}) || !has({old})"
         members = [_unchanged(f"{new}.{member}", f"{old}.{member}") for member in self.members]
         return _unchanged(new, old, " && ".join(members))
 

@@ -23,7 +23,7 @@ class Fix(Enum):
     NOTHING = auto()
     VALUE = auto()
     SECTION = auto()  # The whole member of `spec` that contains the field.
-    PRESENCE = auto()  # Whether the field is set.
+    PRESENCE = auto()  # Once the field is set, it cannot be removed.
     SHAPE = auto()  # Whether an aggregator is set, and its AGGREGATOR_SHAPE.
 
 
@@ -147,7 +147,7 @@ ROWS: tuple[Row, ...] = (
     *_rows("learnerGroups", "name role replicas external maxLearners parameters", NOTHING, OWN, SIMULATED),
     *_rows("learnerGroups", f"image {_POD}", NOTHING, OWN, IGNORED),
     Row("learnerGroups.aggregator", Fix.SHAPE, OWN, _NO_GROUPS),
-    # Claim templates of a StatefulSet can neither be added nor removed.
+    # Learners would lose their state, including the record of the privacy budget that they have spent.
     Row("learnerGroups.storage", Fix.PRESENCE, OWN, IGNORED),
     *_rows("security", "tls modelKeySecretRef", NOTHING, OWN, IGNORED),
     Row("security.revoked", NOTHING, OWN, "clients have no certificates"),

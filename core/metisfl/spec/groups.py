@@ -114,7 +114,8 @@ class LearnerGroup(PodOptions):
     storage: LearnerStorage | None = None
     """Keep each learner's state directory on a volume of its own, so that it survives the replacement of the pod. The
     directory holds, for example, the certificate, personal tensors, control variates and the privacy budget that was
-    spent. By default, it is deleted with the pod."""
+    spent. By default, it is deleted with the pod. You can add storage later, which replaces the pods, but you
+    cannot remove it."""
 
     @property
     def evaluates_only(self) -> bool:

@@ -14,7 +14,7 @@ from metisfl_operator.reconcile.ownership import conflict, made_by_statefulset
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest, Owner
-from metisfl_operator.resources.volume import fit_claim, mounted_claims, mounted_secrets
+from metisfl_operator.resources.volume import fit_claim, gains_templates, mounted_claims, mounted_secrets
 
 # The volume is never deleted here, because it contains the trained model.
 _PRUNED_KINDS = frozenset(
@@ -51,6 +51,9 @@ def apply(
         ):
             continue
         current = observed.child(kind, name)
+        if kind == "StatefulSet" and current is not None and gains_templates(manifest, current):
+            kube.delete(current)
+            current = None
         if problem := _refusal(kube, owner, manifest, current, answers):
             refused.append(problem)
             if kind in lacking and current is None:

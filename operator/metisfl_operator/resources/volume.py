@@ -68,6 +68,11 @@ def with_templates_of(workload: Manifest, current: Manifest) -> Manifest:
     return {**workload, "spec": {**workload["spec"], "volumeClaimTemplates": kept}}
 
 
+def gains_templates(workload: Manifest, current: Manifest) -> bool:
+    """Whether a StatefulSet has to be created again, because claim templates cannot be added to the existing one."""
+    return bool(workload["spec"].get("volumeClaimTemplates")) and not current["spec"].get("volumeClaimTemplates")
+
+
 def mounted_secrets(workload: Manifest) -> set[str]:
     """Names of the Secrets that the pods of a StatefulSet mount; empty if it has no pods."""
     if not workload["spec"].get("replicas", 0):

@@ -242,3 +242,32 @@ def test_a_claim_that_is_kept_has_nothing_for_tools_that_prune(world: World) -> 
     assert "ownerReferences" not in meta
     assert "app.kubernetes.io/instance" not in meta["labels"]
     assert meta["labels"]["metisfl.dev/federation"] == "demo"
+
+
+def test_storage_can_be_added_to_a_running_group(world: World) -> None:
+    def uid(pod: str) -> str:
+        return str(world.space.get("pods", pod)["metadata"]["uid"])
+
+    def claims_of(name: str) -> list[str]:
+        pod = world.space.find("pods", name)
+        volumes = pod["spec"]["volumes"] if pod else []
+        return [each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each]
+
+    world.start()
+    others = {pod: uid(pod) for pod in ("demo-b-0", "demo-controller-0")}
+    world.edit(learnerGroups=GROUPS[::-1])
+    again(world)
+    assert world.condition("Progressing")[0] == "True"
+    eventually(lambda: claims_of("demo-a-0") == [CLAIM], "the new pod mounts its claim")
+    assert owners(world, CLAIM) == [world.controller.uid]
+    assert {pod: uid(pod) for pod in others} == others
+
+
+def test_learners_keep_running_while_their_added_storage_cannot_be_created(world: World) -> None:
+    world.start()
+    before = world.space.get("statefulsets", "demo-a")["metadata"]["uid"]
+    world.space.create("persistentvolumeclaims", {"metadata": {"name": CLAIM}, "spec": request("1Gi")})
+    world.edit(learnerGroups=GROUPS[::-1])
+    again(world)
+    assert world.condition("Progressing")[1] == "NameConflict"
+    assert world.space.get("statefulsets", "demo-a")["metadata"]["uid"] == before

@@ -195,6 +195,7 @@ EDITS: dict[str, tuple[Any, ...]] = {
     "controller.storage.size": ("2Gi",),
     # Whether there is a volume yet is for the operator to know.
     "controller.storage.storageClassName": ("slow",),
+    "learnerGroups.0.storage": ({},),
     "learnerGroups.1.storage": ({"size": "2Gi"}, {"storageClassName": "slow"}),
     "suspend": (True,),
     "ttlSecondsAfterFinished": (60,),
@@ -207,7 +208,6 @@ FIXED_EDITS: dict[str, tuple[Any, ...]] = {
     "aggregation": ({"rule": "FedAvg", "weighting": "Participants"}, {"deterministic": True}),
     "transport.codec": ("Int8",),
     "controller.storage.existingClaim": ("other",),
-    "learnerGroups.0.storage": ({},),
     "learnerGroups": ([{"name": "b"}, {"name": "a"}],),
 }
 
