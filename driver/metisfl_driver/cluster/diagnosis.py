@@ -17,6 +17,7 @@ Json = Mapping[str, Any]
 _SHOWN_EVENTS, _SHOWN_LEARNERS = 10, 20
 
 _OF_LEARNERS = ("LearnersFailed", "LearnerCodeFailed", "LearnerLost", "LearnersMissing", "QuorumNotReached")
+_REMOVALS = {": evicted ": "Evicted", ": rejected by a node ": "RejectedByNode"}
 
 # What to do, by the reason of a condition. NAME and NS stand for the federation's name and namespace.
 ADVICE: Mapping[str, str] = {
@@ -165,9 +166,9 @@ def _advice(found: Findings) -> list[str]:
 
 def _causes(problem: Json) -> list[str]:
     """The reasons to give advice for. A learner whose site refuses the federation counts as failed or lost, although
-    its code is not at fault."""
+    its code is not at fault. The message of a failure also names the evictions that led to it."""
     if POLICY_REFUSAL not in problem["message"]:
-        return [problem["reason"]]
+        return [*(reason for words, reason in _REMOVALS.items() if words in problem["message"]), problem["reason"]]
     return ["RefusedByPolicy", *([] if problem["reason"] in _OF_LEARNERS else [problem["reason"]])]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from metisfl.api import LearnerDocument
 from metisfl_operator import names
 from metisfl_operator.reconcile import pods
-from metisfl_operator.reconcile.evictions import recent_removals, repeated_evictions
+from metisfl_operator.reconcile.evictions import all_removals, recent_removals, repeated_evictions
 from metisfl_operator.reconcile.family import group_problems
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
@@ -66,15 +66,22 @@ def component_problems(situation: Situation, component: str, *, evaluators: bool
 
 
 def causes_of_failure(situation: Situation, known: str) -> list[Problem]:
-    """What has stopped the pods of learners, also of those that have connected again. Causes that the text `known`
+    """What has stopped pods, also those that have been replaced or have connected again. Causes that the text `known`
     already names are left out."""
     observed = situation.observed
     evaluating = {group.name for group in situation.federation.spec.evaluator_groups}
     training = [pod for pod in observed.pods_of(names.LEARNER) if _group_of(pod) not in evaluating]
     current = [each for each in component_problems(situation, names.LEARNER) if each.reason is not Reason.LEARNER_LOST]
     earlier = filter(None, map(pods.pod_problem, [*training, *observed.pods_below]))
+    of_evaluators = {names.learners_name(situation.owner.name, group) for group in evaluating}
+    reported = {(each.subject, each.reason) for each in current}
+    removed = [
+        each
+        for each in all_removals(situation)
+        if each.subject.rpartition("-")[0] not in of_evaluators and (each.subject, each.reason) not in reported
+    ]
     causes: list[Problem] = []
-    for problem in (*current, *earlier):
+    for problem in (*current, *removed, *earlier):
         named = problem.words[-_TELLING_CHARACTERS:] in known
         if not named and not any(problem.message in each.message for each in causes):
             causes.append(problem)

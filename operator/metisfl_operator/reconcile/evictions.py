@@ -50,6 +50,11 @@ def recent_removals(situation: Situation) -> list[Problem]:
     return [each for reason in _CAUSES for each in _removals(situation, reason, situation.now - _RECENT, _REPEATED)]
 
 
+def all_removals(situation: Situation) -> list[Problem]:
+    """The pods that were evicted or rejected at any time for which the cluster still has the events."""
+    return [each for reason in _CAUSES for each in _removals(situation, reason, None, 1)]
+
+
 def _removals(situation: Situation, reason: Reason, since: datetime | None, least: int) -> list[Problem]:
     pattern, verb = _CAUSES[reason]
     events = (each for each in situation.observed.pod_warnings if pattern.fullmatch(each.get("reason", "")))

@@ -135,3 +135,22 @@ def test_the_start_deadline_fails_a_federation_until_it_is_retried(world):
     assert after(500) == ("False", "NotFailed")
     world.space.delete("pods", "demo-controller-0")
     assert after(500) == ("False", "NotFailed")
+
+
+@pytest.mark.parametrize(("cause", "verb"), [("Evicted", "evicted"), ("OutOfcpu", "rejected by a node")])
+def test_a_failure_keeps_the_removals_of_pods_that_led_to_it(world, cause, verb):
+    world.start()
+    for uid in ("first", "second"):
+        pod = {"kind": "Pod", "name": "demo-a-1", "namespace": world.space.name, "uid": uid}
+        said = {"reason": cause, "type": "Warning", "message": "No room"}
+        world.space.create("events", {"metadata": {"name": uid}, "involvedObject": pod, **said})
+    began = {"start_time": world.clock[0]}
+    world.controller.says(FederationState.TRAINING, round=RoundProgress(number=1, started_at=world.clock[0]), **began)
+    world.later()
+    world.reconcile()
+    world.controller.says(FederationState.FAILED, reason="QuorumNotReached", message="No update arrived", **began)
+    for uid in ("first", "second"):
+        world.later()
+        world.reconcile()
+        assert world.condition("Failed")[2] == f"No update arrived; demo-a-1: {verb} 2 times: No room"
+        world.space.delete("events", uid)

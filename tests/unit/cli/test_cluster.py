@@ -588,3 +588,9 @@ def test_a_refusal_by_a_policy_is_not_blamed_on_the_code(reason: str) -> None:
     text = "\n".join(diagnosis(Findings(federation(("Failed", "True", reason, message))), NOW))
     assert ADVICE["RefusedByPolicy"] in text
     assert ADVICE[reason] not in text
+
+
+def test_a_failure_after_evictions_gets_the_advice_for_evictions_first() -> None:
+    failed = federation(("Failed", "True", "QuorumNotReached", "No update arrived; f-a-0: evicted 3 times: No room"))
+    lines = diagnosis(Findings(failed), NOW)
+    assert "ephemeral-storage" in lines[lines.index("What to do:") + 1]
