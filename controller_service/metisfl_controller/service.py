@@ -22,6 +22,7 @@ from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import transport_of
 from metisfl.host.durability import make_directory
 from metisfl.host.files import remove_left_overs, replacing
+from metisfl.host.listening import listen
 from metisfl.logs import ContextLogger
 from metisfl.settings import SettingsError
 from metisfl.spec import Federation
@@ -313,9 +314,8 @@ async def _start_grpc(conductor: Conductor, security: Security, address: Address
 
 
 def _listen(address: Address) -> socket.socket:
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     try:
-        return socket.create_server((address.host, address.port), family=family)
+        return listen(address.host, address.port)
     except OSError as error:
         raise _not_listening(ControllerVariable.HTTP_ADDRESS, address, error.strerror or str(error)) from error
 

@@ -54,12 +54,12 @@ class ControllerVariable(Variable):
     )
     GRPC_ADDRESS = (
         "METISFL_GRPC_ADDRESS",
-        "`host:port` that learners connect to; port 0 picks a free port",
+        "`host:port` that learners connect to; `0.0.0.0` includes IPv6, and port 0 picks a free port",
         "`0.0.0.0:50051`",
     )
     HTTP_ADDRESS = (
         "METISFL_HTTP_ADDRESS",
-        "`host:port` of the REST API and metrics; port 0 picks a free port",
+        "`host:port` of the REST API and metrics; `0.0.0.0` includes IPv6, and port 0 picks a free port",
         "`0.0.0.0:8080`",
     )
     ENDPOINT_FILE = "METISFL_ENDPOINT_FILE", "file that the controller writes both addresses to once it listens"

@@ -7,11 +7,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
+from threading import Thread
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, MetricsHandler
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from metisfl.host.listening import ALL_ADDRESSES, HttpServer
 from metisfl_operator.queue import Key
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from metisfl_operator.resync import STATES, WatchedFederation
@@ -20,7 +22,7 @@ _SECONDS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 
 
 class OperatorMetrics:
-    """Number and duration of reconciliations, and whether the operator still receives events."""
+    """The federations' conditions, the reconciliations, and whether the operator still receives events."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.registry = registry
@@ -48,6 +50,12 @@ class OperatorMetrics:
             "How long the watch has been behind the API server; 0 if it is up to date",
             registry=registry,
         )
+
+    def serve(self, port: int) -> HttpServer:
+        """Answer Prometheus in a thread, until the server is shut down. Raises OSError."""
+        server = HttpServer((ALL_ADDRESSES, port), MetricsHandler.factory(self.registry))
+        Thread(target=server.serve_forever, name="metrics", daemon=True).start()
+        return server
 
     def status_refused(self) -> None:
         self._refused.inc()
@@ -77,20 +85,31 @@ class OperatorMetrics:
 
         for state in STATES:
             self._federations.labels(state).set_function(partial(count, state))
-        self.registry.register(_Queued(index))
+        self.registry.register(_EachFederation(index))
 
 
 @dataclass(frozen=True)
-class _Queued(Collector):
+class _EachFederation(Collector):
+    """Reads what the watch has reported, so the series need no reconciliation, and end when a federation is deleted."""
+
     index: Callable[[], Mapping[Key, WatchedFederation]]
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        family = GaugeMetricFamily(
+        # Prometheus sets the label `namespace` to that of the operator's pod.
+        federation = ("federation_namespace", "federation")
+        conditions = GaugeMetricFamily(
+            "metisfl_operator_federation_condition",
+            "1 for each condition in the status of a federation; the status is True or False",
+            labels=(*federation, "condition", "status", "reason"),
+        )
+        queued = GaugeMetricFamily(
             "metisfl_operator_federation_queued",
             "1 for each federation that waits in a queue",
-            labels=("federation_namespace", "federation", "reason"),
+            labels=(*federation, "reason"),
         )
         for key, entry in self.index().items():
+            for condition in entry.conditions:
+                conditions.add_metric((*key, *condition), 1)
             if entry.queued:
-                family.add_metric((*key, entry.queued), 1)
-        yield family
+                queued.add_metric((*key, entry.queued), 1)
+        yield from (conditions, queued)

@@ -54,6 +54,8 @@ class WatchedFederation:
     """One of STATES, or empty if the federation has another manager."""
     queued: str = ""
     """Why it waits in a queue, as the reason of that condition."""
+    conditions: tuple[tuple[str, str, str], ...] = ()
+    """The type, status and reason of each condition."""
 
 
 def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
@@ -71,7 +73,8 @@ def watched(manifest: Mapping[str, Any]) -> WatchedFederation:
     queued = (
         c.reason for c in status.conditions if c.type == ConditionType.QUEUED and c.status == ConditionStatus.TRUE
     )
-    return WatchedFederation(generation, quiet, _state(status.conditions), next(queued, ""))
+    conditions = tuple((c.type, c.status, c.reason) for c in status.conditions)
+    return WatchedFederation(generation, quiet, _state(status.conditions), next(queued, ""), conditions)
 
 
 def _state(conditions: Iterable[Condition]) -> str:

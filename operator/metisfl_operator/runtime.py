@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from threading import Thread
-from wsgiref.simple_server import WSGIServer
+from http.server import HTTPServer
 
-from prometheus_client import CollectorRegistry, start_http_server
+from prometheus_client import CollectorRegistry
 
 from metisfl_operator.controller_api import HttpControllerApi
 from metisfl_operator.kube import KubeClient
@@ -29,7 +28,7 @@ class Runtime:
     resync: Resync
     metrics: OperatorMetrics
     metrics_port: int
-    _server: tuple[WSGIServer, Thread] | None = field(default=None, init=False)
+    _server: HTTPServer | None = field(default=None, init=False)
     _task: asyncio.Task[None] | None = field(default=None, init=False)
 
     @classmethod
@@ -50,7 +49,7 @@ class Runtime:
 
     def start(self) -> None:
         if self.metrics_port:
-            self._server = start_http_server(self.metrics_port, registry=self.metrics.registry)
+            self._server = self.metrics.serve(self.metrics_port)
         self._task = asyncio.create_task(self.resync.run(), name="resync")
 
     async def stop(self) -> None:
@@ -58,5 +57,5 @@ class Runtime:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
         if self._server is not None:
-            await asyncio.to_thread(self._server[0].shutdown)
+            await asyncio.to_thread(self._server.shutdown)
         await self.queue.close()

@@ -43,7 +43,8 @@ spec:
           imagePullPolicy: {{ .Values.images.pullPolicy }}
           command: [kopf, run, --module=metisfl_operator.main, --standalone]
           args:
-            - --liveness=http://0.0.0.0:8081/healthz
+            {{- /* glibc resolves * to all addresses, of IPv4 and of IPv6. kopf would bind :: for IPv6 only. */}}
+            - --liveness=http://*:8081/healthz
             - --log-format={{ ternary "json" "full" (eq .Values.logFormat "json") }}
             {{- range .Values.namespaces }}
             - --namespace={{ . }}

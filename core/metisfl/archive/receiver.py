@@ -10,23 +10,22 @@ import argparse
 import json
 import sys
 import threading
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
 from metisfl.archive.manifest import ArchiveError
 from metisfl.archive.reading import Source, unpack
 from metisfl.archive.writing import PIECE_BYTES
+from metisfl.host.listening import ALL_ADDRESSES, HttpServer
 
 SILENCE_SECONDS = 300
 """Maximum time without data from the sender."""
 
 
-class Receiver(ThreadingHTTPServer):
+class Receiver(HttpServer):
     """GET returns 200. PUT with the archive returns 200 once it is durable, 422 if it is not the expected archive, and
     507 if the disk fails. A failed PUT can be repeated."""
-
-    daemon_threads = True
 
     def __init__(self, address: tuple[str, int], directory: Path, size: int, sha256: str) -> None:
         super().__init__(address, _Handler)
@@ -102,7 +101,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--sha256", required=True)
     parser.add_argument("--port", type=int, required=True)
     options = parser.parse_args(arguments)
-    with Receiver(("0.0.0.0", options.port), options.directory, options.bytes, options.sha256) as receiver:
+    with Receiver((ALL_ADDRESSES, options.port), options.directory, options.bytes, options.sha256) as receiver:
         receiver.serve_forever()
     return 0
 

@@ -371,7 +371,7 @@ spec:
         - --module=metisfl_operator.main
         - --standalone
         args:
-        - --liveness=http://0.0.0.0:8081/healthz
+        - --liveness=http://*:8081/healthz
         - --log-format=json
         - --all-namespaces
         env:

@@ -30,7 +30,7 @@ _CONTROLLERS: Manifest = {
 }
 
 # Servers on the node from which a pod gets the credentials of its ServiceAccount, by the scheme of spec.output.url.
-_EKS_POD_IDENTITY = [("169.254.170.23/32", [80])]
+_EKS_POD_IDENTITY = [("169.254.170.23/32", [80]), ("fd00:ec2::23/128", [80])]
 """docs.aws.amazon.com/eks/latest/userguide/pod-id-agent-setup.html"""
 _GKE_METADATA = [("169.254.169.252/32", [987, 988]), ("169.254.169.254/32", [80, 8080])]
 """GKE Workload Identity; the second address with Dataplane V2."""

@@ -43,7 +43,9 @@ def queries() -> Iterator[tuple[str, str]]:
 def operator() -> Iterator[tuple[str, OperatorMetrics]]:
     """An operator's metrics and their address; it has one federation."""
     metrics = OperatorMetrics(CollectorRegistry())
-    metrics.follow(lambda: {("team-a", "test"): SimpleNamespace(state="progressing", queued=None)}, lambda: 0.0)
+    metrics.follow(
+        lambda: {("team-a", "test"): SimpleNamespace(state="progressing", queued=None, conditions=())}, lambda: 0.0
+    )
     server, thread = start_http_server(0, "127.0.0.1", metrics.registry)
     yield f"127.0.0.1:{server.server_port}", metrics
     server.shutdown()

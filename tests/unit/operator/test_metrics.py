@@ -7,7 +7,8 @@ from prometheus_client import CollectorRegistry
 
 from metisfl_operator.metrics import OperatorMetrics
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
-from metisfl_operator.resync import WatchedFederation
+from metisfl_operator.resync import WatchedFederation, watched
+from tests.loopback import LOOPBACKS, answering
 
 
 @pytest.fixture
@@ -56,3 +57,26 @@ def test_federations_and_the_watch_are_looked_up_when_scraped(metrics: OperatorM
     assert value(metrics, "metisfl_operator_federations", state="failed") == 0
     assert value(metrics, "metisfl_operator_federations", state="progressing") == 1
     assert value(metrics, "metisfl_operator_watch_lag_seconds") == 7.0
+
+
+def test_conditions_follow_the_watch_and_end_with_their_federation(metrics: OperatorMetrics) -> None:
+    def exported() -> list[tuple[str, ...]]:
+        (family,) = (each for each in metrics.registry.collect() if each.name.endswith("_condition"))
+        return [tuple(sample.labels.values()) for sample in family.samples]
+
+    index: dict[tuple[str, str], WatchedFederation] = {}
+    metrics.follow(lambda: index, lambda: 0.0)
+    for status, reason in (("True", "Serving"), ("False", "Unschedulable")):
+        condition = {"type": "ControllerAvailable", "status": status, "reason": reason, "message": "text"}
+        condition |= {"observedGeneration": 1, "lastTransitionTime": "2024-05-01T10:00:00Z"}
+        index["ns", "a"] = watched({"metadata": {"generation": 1}, "status": {"conditions": [condition]}})
+        assert exported() == [("ns", "a", "ControllerAvailable", status, reason)]
+    index.clear()
+    assert exported() == []
+
+
+def test_the_port_answers_on_ipv4_and_ipv6(metrics: OperatorMetrics) -> None:
+    with metrics.serve(0) as server:
+        found = answering(server.server_port)
+        server.shutdown()
+    assert found == LOOPBACKS

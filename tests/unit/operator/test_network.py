@@ -136,6 +136,7 @@ def test_the_controller_reaches_what_its_initial_model_comes_from(policies: Any)
         ("gs://models", "169.254.169.252", 988, True),  # GKE
         ("gs://models", "169.254.169.254", 80, True),  # GKE with Dataplane V2
         ("s3://models", "169.254.170.23", 80, True),  # EKS Pod Identity
+        ("s3://models", "fd00:ec2::23", 80, True),
         ("s3a://models", "169.254.170.23", 80, True),
         ("s3://models", "169.254.169.254", 80, False),  # the node's own credentials
         ("gs://models", "10.0.0.1", 80, False),

@@ -102,7 +102,8 @@ def test_what_is_quiet_and_how_it_stands(conditions: list[tuple[str, str, str, i
             for kind, holds, reason, generation in conditions
         ]
     }
-    assert watched({"metadata": {"generation": 2}, "status": status}) == WatchedFederation(2, quiet, state)
+    found = watched({"metadata": {"generation": 2}, "status": status})
+    assert (found.generation, found.quiet, found.state, found.queued) == (2, quiet, state, "")
 
 
 def test_a_federation_of_another_manager_has_no_state_in_the_metrics() -> None:
