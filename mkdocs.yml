@@ -75,7 +75,7 @@ nav:
       - Robust aggregation: training/robustness.md
       - Your own rules and selection: training/extensions.md
       - Codecs: training/codecs.md
-      - Slow lines: training/slow-lines.md
+      - Slow network links: training/slow-lines.md
       - Four-bit transfers: training/int4.md
       - Aggregators: training/topologies.md
       - Simulation: training/simulation.md
@@ -129,7 +129,7 @@ nav:
       - Private statistics and metrics: measurements/private-statistics.md
       - Speed of features: measurements/speed.md
       - Accuracy: measurements/accuracy.md
-      - Slow lines: measurements/slow-lines.md
+      - Slow network links: measurements/slow-lines.md
       - Analyses against the libraries: measurements/analyses.md
       - Refused row sets: measurements/row-sets.md
       - Cost of privacy: measurements/cost-of-privacy.md
@@ -147,5 +147,6 @@ nav:
       - REST API: reference/rest.md
       - Settings and exit statuses: reference/settings.md
       - Warnings: reference/warnings.md
-      - Options of models: reference/models.md
+      - Special cases in training: reference/training.md
+      - Options of regression models: reference/models.md
       - Prometheus metrics: reference/metrics.md
