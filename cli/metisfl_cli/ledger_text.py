@@ -57,7 +57,7 @@ def _described(entry: Entry) -> tuple[str, list[str]]:
             return "trained", ["steps not observed"]
         case "question":
             question, more = entry["question"][:_QUESTION_CHARACTERS], len(entry["question"]) > _QUESTION_CHARACTERS
-            return "asked for sums", [*_fields(entry, "examples"), f"{question}…" if more else question]
+            return "got a query", [*_fields(entry, "examples"), f"{question}…" if more else question]
         case "analysis":
             return "asked to analyse", [*(_fields(entry, "name", "step") or ["census"]), *_fields(entry, "examples")]
         case "similarRows":

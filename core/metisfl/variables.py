@@ -238,7 +238,7 @@ class LearnerVariable(Variable):
     POLICY = (
         "METISFL_POLICY",
         "file with the [site's policy](../privacy/site-policy.md)",
-        "none: the federation's terms apply",
+        "none: the federation's settings apply",
     )
     BUDGET_DIR = (
         "METISFL_BUDGET_DIR",

@@ -7,7 +7,7 @@ from typing import Any
 
 from metisfl.differential_privacy.budget import Budget
 from metisfl.sites.budget_file import bounds_persons, total
-from metisfl.sites.record import LIMITS, Link
+from metisfl.sites.record import LIMITS, NOUNS, Link
 
 
 def left_of(link: Link) -> dict[str, Any]:
@@ -39,7 +39,9 @@ def left_lines(state: dict[str, Any]) -> Iterator[str]:
     yield f"  {data}, over all federations ({state['record']}.*)"
     for kind in LIMITS:
         used, limit, left = (state[kind][name] for name in ("used", "limit", "left"))
-        yield f"    {kind:<12} {used} " + ("used, no limit" if limit is None else f"of {limit} used, {left} left")
+        yield f"    {NOUNS[kind]:<12} {used} " + (
+            "used, no limit" if limit is None else f"of {limit} used, {left} left"
+        )
     if (epsilon := state.get("epsilon")) is not None and epsilon["used"] is None:
         yield f"    {'ε':<12} not known for a person, because the data were used with another unit; nothing is left"
     elif epsilon is not None:

@@ -10,7 +10,7 @@ import click
 from metisfl_cli.commands.join import SITES
 
 
-@click.command(short_help="Show what your site has sent, when, and on which terms.")
+@click.command(short_help="Show what your site has sent, when, and with which settings.")
 @click.argument("state_dir", required=False, type=click.Path(path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print all fields, as one JSON object on each line.")
 @click.option("--left", "only_left", is_flag=True, help="Print only what is left of the limits of your policy.")

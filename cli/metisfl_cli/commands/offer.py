@@ -94,7 +94,7 @@ def offer(
     namespace: str | None,
     kube_context: str | None,
 ) -> None:
-    """Sign the code and the terms of a study, and encrypt them for each of its sites.
+    """Sign the code and the settings of a study, and encrypt them for each of its sites.
 
     RUN_OR_NAME is the output folder of a run that has started, or else the name of a Federation in a cluster. Each
     external group gets an offer if a site has its name. To renew or change an offer, run the command again. With
@@ -232,9 +232,9 @@ def _list(source: Source, code: Code) -> None:
     if code.left_out:
         click.echo(escaped(f"not offered, unless named with --include: {', '.join(code.left_out)}"))
     if records := [name for name, reason in code.left_out.items() if reason == Reason.RECORDS]:
-        click.echo(escaped(f"left out, because they look like records of a table: {', '.join(records)}"))
+        click.echo(escaped(f"left out, because they look like rows of a table: {', '.join(records)}"))
     if records := [name for name, content in files.items() if looks_like_records(name, content)]:
-        click.echo(f"warning: every site can read these files, which look like records: {', '.join(records)}", err=True)
+        click.echo(f"warning: every site can read these files, which look like tables: {', '.join(records)}", err=True)
     spec = source.federation.spec
     if (script := Script.of(spec.learner.command or ())) is not None:
         click.echo(escaped(f"script: {shlex.join([script.file, *script.arguments])}; each site uses its own launcher"))

@@ -286,7 +286,7 @@ def show(folder: SiteFolder, study: str, whole: bool, html: Path | None) -> None
 @_by_option
 @_in_folder
 def approve(folder: SiteFolder, study: str, digest: str, allow_similar_rows: bool, by: str) -> None:
-    """Let the code of STUDY run on its terms. DIGEST is what `metisfl site show` has printed.
+    """Let the code of STUDY run with the offered settings. DIGEST is what `metisfl site show` has printed.
 
     A study that conflicts with the policy cannot be approved.
     """

@@ -131,7 +131,7 @@ def _compare_table(terms: StudyTerms, dataset: DatasetDescription, table: Table,
             found.doubts.extend(filter(None, [doubt]))
     strict = [each for each in terms.table.columns if not clips or each.name in terms.table.outcomes]
     if bounded := [repr(each.name) for each in strict if not clips and (each.min, each.max) != (None, None)]:
-        found.doubts.append(f"it refuses numbers beyond min or max, which it may have in {listed(bounded)}")
+        found.doubts.append(f"it refuses values beyond min or max, which it may have in {listed(bounded)}")
     if categories := [repr(each.name) for each in strict if each.values is not None]:
         found.doubts.append(f"it refuses rare values that are not declared, which it may have in {listed(categories)}")
 
@@ -146,10 +146,10 @@ def _compare_column(declared: ColumnSpec, column: Column) -> tuple[str, str]:
     if declared.values is None:
         words = [repr(value) for value in values if not _is_number(value)]
         if words:
-            return f"{name} is declared as a number, and has {listed(words)}", ""
+            return f"{name} is declared as numeric, but has {listed(words)}", ""
         return (
             "",
-            f"{name} is declared as a number, and may have words" if column.type == "Category" and not values else "",
+            f"{name} is declared as numeric, but may have text" if column.type == "Category" and not values else "",
         )
     if not values:
         return "", f"{name} has values that its description does not list"

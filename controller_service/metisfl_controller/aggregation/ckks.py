@@ -56,5 +56,5 @@ def flaw(task_id: str, content: Buffer) -> str | None:
         return "its checksum is wrong: it is damaged, or the result of another task"
     for start, stop in tiles(words.size, read=[words], tile=_TILE):
         if (record := ckks.first_damaged(words[start:stop])) is not None:
-            return f"record {start // ckks.RECORD_WORDS + record} is not a CKKS ciphertext"
+            return f"block {start // ckks.RECORD_WORDS + record} is not a CKKS ciphertext"
     return None

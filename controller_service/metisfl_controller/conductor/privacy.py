@@ -148,7 +148,7 @@ class PrivacyAccount:
         if self._spec is not None and self._spec.private_evaluations and WarningReason.SPLIT_CHANGED in reasons:
             self.cannot_know("rows have moved between training and evaluation, and may have paid for both")
         if WarningReason.BUDGET_RECORD_LOST in reasons:
-            self.cannot_know("a learner has lost a part of the record of what its rows have cost")
+            self.cannot_know("a learner has lost track of some of the budget that it has spent")
         if WarningReason.DATASET_SHARED in reasons:
             self.cannot_know("several learners use one data set, whose rows pay for each of them")
         if WarningReason.EARLIER_PRIVACY_UNKNOWN in reasons:

@@ -71,7 +71,7 @@ def decrypt(key: ModelKey, content: Buffer, layout: Layout) -> tuple[Label, Buff
         except InvalidTag:
             if clear is text:
                 raise EncryptionError("it is damaged, or was encrypted with another key or for another model") from None
-            raise EncryptionError(f"its record {int.from_bytes(nonce)} is damaged") from None
+            raise EncryptionError(f"its block {int.from_bytes(nonce)} is damaged") from None
     return Label(**json.loads(text.tobytes())), model
 
 

@@ -135,7 +135,7 @@ class PolicySpec(SpecModel):
     """Types of analyses that may run, and entrypoints of custom ones. Without this field, none may."""
 
     max_sums: _Count | None = None
-    """How many questions of analyses may be answered, over all federations."""
+    """How many queries of analyses may be answered, over all federations."""
 
     expressions: bool | None = None
     """Whether a federation may have `where` and `derived`. Without this field, it may not."""

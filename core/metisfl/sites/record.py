@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 Counted: TypeAlias = Literal["trainings", "evaluations", "statistics", "sums"]
 
+NOUNS: Mapping[Counted, str] = {kind: "queries" if kind == "sums" else kind for kind in get_args(Counted)}
+"""What messages call each kind."""
+
 LIMITS: Mapping[Counted, str] = {kind: f"max{kind.capitalize()}" for kind in get_args(Counted)}
 """The fields of a policy that limit the counts."""
 

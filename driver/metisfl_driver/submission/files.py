@@ -54,7 +54,7 @@ class Reason(StrEnum):
     """Why a file or folder is not sent."""
 
     DATA = "data, or a file of an unknown type"
-    RECORDS = "looks like records of a table"
+    RECORDS = "looks like rows of a table"
     KEY = "may contain a key or password"
     RUN = "output of a run"
     SITE = "state directory of a site's learner"

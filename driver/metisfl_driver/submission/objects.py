@@ -82,7 +82,7 @@ class Submission:
                 )
             if records := [name for name, file in self.project.selection.sent.items() if has_records(file)]:
                 yield (
-                    f"warning: these files look like records, and all who can read the namespace's ConfigMaps see "
+                    f"warning: these files look like tables, and all who can read the namespace's ConfigMaps see "
                     f"them: {listed(records)}; to keep one here, move it to a folder `data`"
                 )
         if self.controller_source is not None:

@@ -210,9 +210,9 @@ class Budgets:
             budget = _federation_budget(terms, steps, accounts, known, is_lost=is_lost)
             if is_lost and terms.private_metrics:
                 # The controller only knows what the training rows have cost.
-                warn("BudgetRecordLost", "this learner has lost the record of what its held-out rows have cost")
+                warn("BudgetRecordLost", "this learner has lost track of the budget spent on its held-out rows")
             elif has_unreported and (is_lost or not recorded):
-                warn("BudgetRecordLost", "this learner has no record of a training that it may have begun")
+                warn("BudgetRecordLost", "this learner has lost track of a training that it may have begun")
             try:
                 noise = planned = steps.noise(budget, terms.differential_privacy)
                 after = steps.charged(budget, planned, terms.differential_privacy)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from metisfl.sites.budget_file import RecordError
-from metisfl.sites.record import LIMITS, Counted, Record
+from metisfl.sites.record import LIMITS, NOUNS, Counted, Record
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.rules import PolicyError
 
@@ -44,7 +44,7 @@ class SiteRecord:
             with fatal_if_unusable():
                 allowed = self.record.count(kind, most, self.source)
         if not allowed:
-            raise self.refusal(LIMITS[kind], f"all {most} {kind} have been used")
+            raise self.refusal(LIMITS[kind], f"all {most} {NOUNS[kind]} have been used")
 
     def refusal(self, name: str, problem: str) -> PolicyError:
         """For a limit that has been reached. The controller reads it, so it does not name the data set."""

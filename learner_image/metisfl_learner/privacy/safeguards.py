@@ -160,4 +160,4 @@ class Safeguards:
             try:
                 guarantees.write(self._file)
             except OSError as error:
-                log.warning("%s was not saved, so weaker terms would be accepted after a restart: %s", FILE, error)
+                log.warning("%s was not saved, so less protection would be accepted after a restart: %s", FILE, error)

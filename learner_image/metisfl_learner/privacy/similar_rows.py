@@ -174,8 +174,8 @@ class SimilarRows:
         self._known_notices = len(history.notices)
         if history.earlier_sums and self._refuses:
             self._log.warning(
-                "the data set's record has %s from before it recorded rows; rowSets cannot compare with those",
-                plural(history.earlier_sums, "sum"),
+                "the data set's record counts %s to queries whose rows it lacks; rowSets cannot compare with those",
+                plural(history.earlier_sums, "answer"),
             )
 
     def _admit(self, history: RowHistory, used: UsedRows, analysis: str | None) -> None:

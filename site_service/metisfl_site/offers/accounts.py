@@ -32,8 +32,8 @@ _SENT = {
     "evaluation": "report on a model's quality",
     "withheld": "report on a test, without any measure of quality",
     "statistics": "answer with statistics of columns",
-    "sums": "answer with sums for analyses",
-    "ready": "report of the number of records",
+    "sums": "answer to a query of an analysis",
+    "ready": "report of the number of rows",
 }
 _NOT_SENT = {
     "terms",

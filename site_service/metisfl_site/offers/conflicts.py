@@ -10,7 +10,7 @@ from metisfl.exits import POLICY_REFUSAL
 from metisfl.federation.terms import differential_privacy_of, training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec, TablePolicy
-from metisfl.sites.record import LIMITS, Link, Record, limits_of
+from metisfl.sites.record import LIMITS, NOUNS, Link, Record, limits_of
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.studies import analyses_json
 from metisfl.wire.transport import Transport
@@ -52,7 +52,7 @@ def beyond_record(policy: PolicySpec, study: StudyTerms, record: Record) -> Iter
     needed["sums"] = bool(study.analyses)
     for kind, name in LIMITS.items():
         if needed[kind] and state[kind]["left"] == 0:
-            yield f"{name}: all {state[kind]['limit']} {kind} have been used"
+            yield f"{name}: all {state[kind]['limit']} {NOUNS[kind]} have been used"
     if study.trains and "epsilon" in state and state["epsilon"]["shareLeft"] <= 0:
         yield "differentialPrivacy.maxEpsilon: the site's privacy budget is spent"
 

@@ -65,7 +65,7 @@ _LIMITS = {
     "maxTrainings": "Times that a model was trained",
     "maxEvaluations": "Times that a model was tested",
     "maxStatistics": "Times that columns were summarised",
-    "maxSums": "Questions answered for analyses",
+    "maxSums": "Queries answered for analyses",
     limits.EPSILON: "Privacy budget (ε)",
 }
 _STATED = {"purpose": "Purpose", "investigator": "Investigator", "contact": "Contact", "ethics": "Ethics reference"}
@@ -75,15 +75,15 @@ _TRUST = (
 )
 _TRUST_IF_CONFINED = (
     "This holds only if the study's program does what it says. An approved program is confined, but it can read its "
-    "data set and could send records to the coordinator."
+    "data set and could send its rows to the coordinator."
 )
 _TRUST_IN_REPORT = (
-    "This holds only if the study's program does what it says. A confined program could send records of its data set "
+    "This holds only if the study's program does what it says. A confined program could send rows of its data set "
     "to the coordinator, and use the gaps that are named above. Any other program can read whatever its account on "
     "this computer can read, and can open connections of its own."
 )
 _DIGEST = (
-    "A digest is a fingerprint of the program, the terms and the stated purpose. If one of these changes, so does it."
+    "A digest is a fingerprint of the program, the settings and the stated purpose. It changes if any of them does."
 )
 
 
@@ -207,7 +207,7 @@ def _task(terms: StudyTerms) -> str:
     target = f" that predicts “{terms.table.target}”" if terms.table and terms.table.target else ""
     if terms.trains:
         return f"Train a model{target} together with other sites, in up to {plural(terms.rounds, 'round')}."
-    return f"Test a model{target} on this site's records." if terms.kind.facts.has_model else "Summarise columns."
+    return f"Test a model{target} on this site's data." if terms.kind.facts.has_model else "Summarise columns."
 
 
 def _data(terms: StudyTerms) -> str:
@@ -233,10 +233,10 @@ def _program(offer: Offer) -> str:
 def _contribution(terms: StudyTerms) -> Iterator[str]:
     protection = _PROTECTION[terms.scheme].format(terms.min_contributors)
     if terms.analyses:
-        yield f"Exact counts and sums over records. Some can describe few persons, or one. {protection}"
+        yield f"Exact counts and sums over rows. Some can describe few persons, or one. {protection}"
         yield "The coordinator sees the exact totals, also those that results hide, and is trusted with them."
     elif terms.trains:
-        yield f"Model updates: numbers learned from the records, which can reveal things about them. {protection}"
+        yield f"Model updates: numbers learned from the data, which can reveal things about them. {protection}"
         if terms.differential_privacy is None:
             yield "No noise is added to hide single persons."
         elif noise_of(terms.differential_privacy).facts.at_controller:
@@ -256,7 +256,7 @@ def _contribution(terms: StudyTerms) -> Iterator[str]:
 def _metrics(terms: StudyTerms) -> Iterator[str]:
     if not terms.kind.facts.has_model:
         return
-    measures = "Measures of how well the model does on this site's records"
+    measures = "Measures of how well the model does on this site's data"
     if terms.differential_privacy is not None and terms.differential_privacy.private_evaluations:
         yield f"{measures}, with random noise."
     else:
@@ -264,12 +264,12 @@ def _metrics(terms: StudyTerms) -> Iterator[str]:
 
 
 def _leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
-    yield "The records themselves stay here. Their number is sent."
+    yield "The rows themselves stay here. Their number is sent."
     yield from _contribution(terms)
     if dataset.policy.metrics != []:
         yield from _metrics(terms)
     if dataset.share_errors:
-        yield "The text of error messages, which can quote a record."
+        yield "The text of error messages, which can quote the data."
 
 
 def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:

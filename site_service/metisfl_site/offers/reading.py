@@ -93,7 +93,7 @@ class Reading:
         yield from (f"  {label:<12} {text}" for label, text in (offer.statement.rows() if offer.statement else ()))
         yield from summary.asked(offer, folder.parameters(self.dataset))
         if earlier is not None and (changed := summary.changed_terms(offer.terms, earlier.terms)):
-            yield f"Terms that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"
+            yield f"Settings that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"
         if self.decisions:
             yield "The last decisions about this name or this code:"
             yield from (f"  {decision_line(entry)}" for entry in self.decisions[-5:])

@@ -390,7 +390,7 @@ class Service:
             return
         if fits and self._is_known(study):
             self._folder.decide(key, "approve", study.offer.digest, Decider(automatic=True))
-            _log.info("%s is approved, because its code is known and its terms are within the policy", key)
+            _log.info("%s is approved, because its code is known and its settings are within the policy", key)
         self._reviewed.add(review_of)
 
     def _is_known(self, study: Study) -> bool:

@@ -23,7 +23,7 @@ _Object = TypeVar("_Object", bound=SpecModel)
 class ApprovalMode(StrEnum):
     EACH_STUDY = "EachStudy"
     KNOWN_CODE = "KnownCode"
-    """Code that was approved for a data set may run on it again, on any terms within the policy."""
+    """Code that was approved for a data set may run on it again, with any settings within the policy."""
 
 
 class ConfinementMode(StrEnum):

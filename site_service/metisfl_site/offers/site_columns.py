@@ -52,7 +52,7 @@ def described(parameters: Mapping[str, str], policy: PolicySpec) -> dict[str, An
     renamed = {comparable(each.heading): each.name for each in options.columns.values() if each.heading}
     names = [renamed.get(comparable(each)) or " ".join(each.split()) for each in sheet.headings if each.strip()]
     if _may_be_a_record(names, drafted):
-        raise TableError("a heading looks like a value, so the first row may be a record; if it is, set table.names")
+        raise TableError("a heading looks like a value, so the first row may be data; if it is, set table.names")
     allowed = {comparable(each) for each in (names if rules.columns is None else [*rules.columns, rules.person or ""])}
     shown = [name for name in names if comparable(name) in allowed]
     columns = {name: {"name": name, "type": drafted.get(comparable(name), {}).get("type", "Other")} for name in shown}

@@ -117,7 +117,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
         yield _row("statistics", private if terms.table.is_private else exact)
         if not terms.table.is_private:
             yield _row("trust", _TRUSTED)
-            yield _row("limits", "bins, and a number that is constant at each site, can show one site's counts")
+            yield _row("limits", "bins, and a column that is constant at each site, can show one site's counts")
     if terms.trains:
         if terms.initial_model_from_learner and dataset.policy.send_initial_model:
             yield _row("first model", "the weights before training, if this site is asked; not protected")

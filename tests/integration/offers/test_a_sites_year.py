@@ -47,7 +47,7 @@ def test_an_author_prepares_a_study_that_three_stewards_approve_with_two_command
             group.serve(name)
         assert run.wait(400) == 0, group.logs()
         group.until_state("site-a", "one", "ended")
-        assert "× answer with sums for analyses" in group.site("site-a", "report")
+        assert "× answer to a query of an analysis" in group.site("site-a", "report")
         group.site("site-a", "clean")
         assert "sent sums" in group.metisfl("ledger", group.place("site-a", "one") / "state", user="site-a")
 

@@ -101,7 +101,7 @@ def test_the_record_of_a_dataset_has_the_sums_that_were_asked_for(analyses):
     machine = Machine(analyses / "complete")
     before = loaded(machine.folder / "entries.json")
     assert_contains(machine.entries("c"), before)
-    assert re.search(rf"sums +{len(steps(before))} of {MAX_SUMS} used", machine.at_once("ledger", "c", "--left"))
+    assert re.search(rf"queries +{len(steps(before))} of {MAX_SUMS} used", machine.at_once("ledger", "c", "--left"))
 
 
 @pytest.mark.slow

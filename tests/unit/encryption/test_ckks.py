@@ -113,7 +113,7 @@ def test_any_damage_and_another_key_are_noticed() -> None:
     for bit in np.random.default_rng(0).integers(8 * content.size, size=20):
         damaged = content.copy()
         damaged[bit // 8] ^= 1 << bit % 8
-        with pytest.raises(EncryptionError, match=f"record {bit // 8 // ckks.RECORD_BYTES} "):
+        with pytest.raises(EncryptionError, match=f"block {bit // 8 // ckks.RECORD_BYTES} "):
             decrypt_model(KEY, damaged, layout)
     for damaged in (content[:-8], np.zeros_like(content)):
         with pytest.raises(EncryptionError, match="damaged"):
@@ -149,7 +149,7 @@ def test_the_controller_adds_only_ciphertexts_even_with_the_right_checksum(resid
     words = np.ones(2 * ckks.RECORD_WORDS, np.uint64)
     words[-ckks.DEGREE :] = residue
     update = np.frombuffer(words.tobytes() + ckks.checksum("task", [words]), np.uint8)
-    assert flaw("task", update) == "record 1 is not a CKKS ciphertext"
+    assert flaw("task", update) == "block 1 is not a CKKS ciphertext"
 
 
 def test_addition_is_modular() -> None:

@@ -51,7 +51,7 @@ def test_records_cannot_be_reordered_dropped_or_exchanged():
         np.split(encrypt(KEY, UPDATE, model, layout), [FIRST, FIRST + RECORD]) for _ in range(2)
     )
     for parts in ([head, two, one], [head, one, one], [head, other_one, two], [other_head, one, two]):
-        with pytest.raises(EncryptionError, match=r"record \d is damaged"):
+        with pytest.raises(EncryptionError, match=r"block \d is damaged"):
             decrypt(KEY, np.concatenate(parts), layout)
     with pytest.raises(EncryptionError, match="bytes instead of"):
         decrypt(KEY, np.concatenate([head, one]), layout)

@@ -125,7 +125,7 @@ def test_the_steward_reads_which_columns_the_copy_really_has(staged):
 
 def test_the_report_does_not_call_sums_a_model():
     assert sent_phrases([{"kind": "sums", "bytes": 2048}]) == [
-        "1 × answer with sums for analyses",
+        "1 × answer to a query of an analysis",
         "2.0 KiB of data in all",
     ]
 

@@ -103,7 +103,7 @@ def test_an_author_reads_which_site_would_refuse_and_why(staged, monkeypatch):
         "policy analyses: Table",
         "no column 'years'",
         "not declared: 'II'",
-        "'ward' is declared as a number",
+        "'ward' is declared as numeric",
     ):
         assert expected in printed
     (stage.project / "more.py").write_text("import absent\ntry:\n    import optional\nexcept ImportError:\n    pass\n")

@@ -108,9 +108,9 @@ def test_records_are_only_offered_by_their_own_paths(staged):
     printed = stage.send("one", "--dry-run", "--include", "extra")
     assert not list((stage.root / "inbox").iterdir())
     assert "code: learner.py, pasted.py\n" in printed
-    assert "left out, because they look like records of a table: extra/tried.json\n" in printed
-    assert "which look like records: pasted.py\n" in printed
-    assert "which look like records: extra/tried.json, " in stage.send("one", "--include", "extra/tried.json")
+    assert "left out, because they look like rows of a table: extra/tried.json\n" in printed
+    assert "which look like tables: pasted.py\n" in printed
+    assert "which look like tables: extra/tried.json, " in stage.send("one", "--include", "extra/tried.json")
     assert "extra/tried.json" in stage.folder.study("one").offer.files
 
 
@@ -120,5 +120,5 @@ def test_submit_sends_them_with_a_warning(staged):
     (stage.project / "federation.yaml").write_text(yaml.safe_dump(stage.federation("one")))
     request = Request(stage.project, (), (), None, None)
     submission = request.submission(request.project(), None, None)
-    (warning,) = (line for line in submission.listing() if "look like records" in line)
+    (warning,) = (line for line in submission.listing() if "look like tables" in line)
     assert "tried.txt" in warning

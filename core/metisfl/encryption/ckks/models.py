@@ -80,13 +80,13 @@ def _decrypted(key: ModelKey, content: Buffer, layout: Layout) -> NDArray[np.flo
         raise EncryptionError(f"the encrypted model is damaged: it has {content.nbytes} bytes instead of {size}")
     words = content.view(np.uint64)
     if (record := ckks.first_damaged(words)) is not None:
-        raise EncryptionError(f"the encrypted model is damaged: record {record} is not a ciphertext")
+        raise EncryptionError(f"the encrypted model is damaged: block {record} is not a ciphertext")
     digits = _cipher(key).decrypt(words)
     records = digits.reshape(-1, ckks.DEGREE)
     impossible = np.maximum(records.max(axis=1), -records.min(axis=1)) > ckks.MAX_SUMMANDS * _BASE / 2
     if impossible.any():
         raise EncryptionError(
-            f"record {impossible.argmax()} of the encrypted model is damaged, or was encrypted with another key"
+            f"block {impossible.argmax()} of the encrypted model is damaged, or was encrypted with another key"
         )
     return digits
 

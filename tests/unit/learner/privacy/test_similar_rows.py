@@ -275,7 +275,7 @@ def test_the_steward_learns_that_an_earlier_release_has_recorded_no_rows(site):
     site.run(total("income"))
     shutil.rmtree(site.record.folder / "patients.sets")
     site.run(total("one"))
-    assert site.log.warning.call_args.args[1:] == ("2 sums",)
+    assert site.log.warning.call_args.args[1:] == ("2 answers",)
 
 
 @pytest.mark.parametrize("seed", range(40))
