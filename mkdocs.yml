@@ -89,10 +89,8 @@ nav:
       - Secure aggregation with masks: privacy/masks.md
       - Identity keys: privacy/identity-keys.md
       - Encrypted models: privacy/encryption.md
-      - Swarm: privacy/swarm.md
       - Differential privacy: privacy/differential-privacy.md
       - Private statistics and metrics: privacy/private-studies.md
-      - The privacy budget: privacy/budget.md
       - Shared noise: privacy/shared-noise.md
       - Protecting persons: privacy/persons.md
       - Hiding whole learners: privacy/hidden-learners.md
@@ -100,7 +98,6 @@ nav:
       - The ledger: privacy/ledger.md
       - Row sets: privacy/row-sets.md
       - Certificates and access: privacy/security.md
-      - Who can do what: privacy/threats.md
   - Operations:
       - Running federations in a cluster: operations/cluster.md
       - From a folder to a cluster: operations/submit.md
@@ -149,4 +146,7 @@ nav:
       - Warnings: reference/warnings.md
       - Special cases in training: reference/training.md
       - Options of regression models: reference/models.md
+      - Details of privacy protections: reference/privacy.md
+      - The site service: reference/site-service.md
+      - Details of confinement: reference/confinement.md
       - Prometheus metrics: reference/metrics.md

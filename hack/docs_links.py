@@ -23,8 +23,8 @@ _LINK = re.compile(r"(?<!!)\[([^\]]+)\]\((?!https?:|#)([^)\s]+)\)")
 _REDIRECT = """<!doctype html>
 <title>Moved</title>
 <link rel="icon" href="data:,">
-<script>location.replace("../" + ({homes}[location.hash] ?? "{first}") + location.hash)</script>
-<a href="../{first}">This page has moved.</a>
+<script>location.replace("{root}" + ({homes}[location.hash] ?? "{first}") + location.hash)</script>
+<a href="{root}{first}">This page has moved.</a>
 """
 
 
@@ -61,5 +61,6 @@ def on_env(env: Environment, config: MkDocsConfig, files: Files) -> Environment:
         homes = {f"#{anchor}": page.url for page in reversed(parts) for anchor in page.present_anchor_ids or ()}
         file = Path(config.site_dir, old, "index.html")
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(_REDIRECT.format(homes=json.dumps(homes), first=parts[0].url), encoding="utf-8")
+        root = "../" * len(PurePosixPath(old).parts)
+        file.write_text(_REDIRECT.format(root=root, homes=json.dumps(homes), first=parts[0].url), encoding="utf-8")
     return env

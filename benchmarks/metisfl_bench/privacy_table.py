@@ -9,7 +9,7 @@ SCHEMES = {
     "plain": ("in the clear", "every update, and the model", "the model"),
     "masked": ("[masks](../privacy/masks.md)", "the model", "the model"),
     "ckks": ("[CKKS](../privacy/encryption.md#ckks)", "neither", "the model"),
-    "swarm": ("[swarm](../privacy/swarm.md)", "neither", "the model; the site that merges, every update"),
+    "swarm": ("[swarm](../privacy/encryption.md#swarm)", "neither", "the model; the site that merges, every update"),
     "differential_privacy": (
         "[differential privacy](../privacy/hidden-learners.md), `unit: Learner`",
         "every update, and the model",

@@ -104,6 +104,7 @@ def test_code_has_colours_and_a_copy_button(chromium: Chrome, site: str) -> None
     ("old", "new"),
     [
         ("privacy/", "privacy/overview/"),
+        ("privacy/budget/#a-sites-own-budget", "privacy/site-policy/#a-sites-own-budget"),
         ("codecs/#compression", "training/codecs/#compression"),
         ("learners/#batches", "learners/pytorch/#batches"),
     ],

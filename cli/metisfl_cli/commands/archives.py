@@ -24,7 +24,7 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     """Save Federation NAME to an archive, from which a federation can continue later.
 
     The archive contains the stored models, the history, and which learner uses which partition of the data. It contains
-    no keys and no learner's updates; see docs/privacy/threats.md for details. The federation can continue training
+    no keys and no learner's updates; see docs/privacy/security.md for details. The federation can continue training
     meanwhile: the archive contains what was committed when the export began.
 
     You need the same permissions as for `metisfl model get`.

@@ -34,7 +34,7 @@ _MEMBER = r"[a-z0-9/-]{0,200}"
 _NOT_SHARED = "see this site's log; the text is only sent with --share-errors"
 _DEFAULT_MESSAGES: dict[str, str] = {
     WarningReason.TASK_REPEATED: "its code crashed, and succeeded in a second attempt; the site's log has the error",
-    WarningReason.TABLE_NOT_COMPARED: "a site has restarted without a record of its rows; if its table has changed, "
+    WarningReason.TABLE_NOT_COMPARED: "a site has restarted without a digest of its rows; if its table has changed, "
     "the results are wrong, so create another federation",
     WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange",
     WarningReason.COLUMN_CONSTANT: "a column has the same value in all of its rows; the site's log names it",

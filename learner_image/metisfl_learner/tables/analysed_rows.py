@@ -242,7 +242,7 @@ class AnalysedRows:
         if is_late:
             self._warn(
                 "TableNotCompared",
-                "a site has restarted during the analyses without a record of its rows; if its table has changed, the "
+                "a site has restarted during the analyses without a digest of its rows; if its table has changed, the "
                 "results mix both versions and are wrong, so create another federation",
             )
 

@@ -70,7 +70,7 @@ class SklearnLearner(Learner):
     classes, the later one in sorted order is the positive one.
 
     With differential privacy, linear models are trained by DP-SGD on their own loss and penalty, with the task's
-    learning rate (docs/privacy/persons.md).
+    learning rate (docs/privacy/differential-privacy.md).
 
     The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site keeps the coefficients
     of columns that are constant in its data. In the average, each centre of MiniBatchKMeans is weighted by the number
