@@ -62,10 +62,13 @@ class Checkpoints(ArrayStore):
         self._saved_at: Moment | None = None
         self._create: Callable[[_Label], MemoryStore | FileStore] = _in_memory
         self._stores: dict[_Label, MemoryStore | FileStore] = {}
+        # A restored federation is not expected to have what it does not inherit.
+        self._found = not inherited and bool(context.timeline.earlier_uids)
         if context.state_dir is not None:
             files = _Files(context, context.state_dir, what, dtype, kind)
             self._create = files.create
             self._stores.update(files.own() or (files.inherit() if inherited else {}))
+            self._found |= any(map(files.is_trained, self._stores))
 
     def load(self, elements: int | None) -> Flat | None:
         label = self._current(self._context.timeline.now)
@@ -75,10 +78,17 @@ class Checkpoints(ArrayStore):
         return self._stores[label].load(elements)
 
     def save(self, *parts: Flat) -> None:
+        self._warn_of_loss(*parts)
         self._save(self._context.timeline.now, *parts)
 
     def stage(self, array: Flat) -> Callable[[], None]:
+        self._warn_of_loss(array)
         return partial(self._save, self._context.timeline.now, array)
+
+    def _warn_of_loss(self, *parts: Flat) -> None:
+        """Only saving shows that a learner needs this state. Plain SGD, for example, looks for state and has none."""
+        if any(part.size for part in parts):
+            self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
 
     def _current(self, now: Moment | None) -> _Label | None:
         """The checkpoint that a task starts from, or has saved."""
@@ -171,6 +181,11 @@ class _Files:
 
     def own(self) -> dict[_Label, FileStore]:
         return self._by_learner(self._context.federation_uid).get(self._learner, {})
+
+    def is_trained(self, label: _Label) -> bool:
+        """False for the initial values that a constructor has saved. A file of an earlier release has their label, but
+        another name."""
+        return label.round > 0 or not self.create(label).exists
 
     def inherit(self) -> dict[_Label, FileStore]:
         """Copy the checkpoints of the federation that this one continues. That one may be resumed, too."""

@@ -50,6 +50,7 @@ _FROM_MACHINE_OR_FILES = {
     "ExamplesRepeated",  # only between learners on the controller's own machine
     "GpuNotUsed",
     "LearnerStateAhead",
+    "LearnerStateAtRisk",
     "LearnerStateLost",
     "LearnerStateNotSaved",
     "ScriptHangs",

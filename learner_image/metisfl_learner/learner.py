@@ -25,6 +25,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import CANCEL_SECONDS
 from metisfl.tables.threads import limit_threads
 from metisfl_learner.devices import Placement, automatic_device
+from metisfl_learner.lost_state import StateWarnings
 from metisfl_learner.parameters import with_prefix
 from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.persons import PersonIds
@@ -152,6 +153,7 @@ class LearnerContext:
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
+    state_warnings: StateWarnings = field(default_factory=StateWarnings, repr=False, compare=False, kw_only=True)
     placement: Placement = field(default_factory=Placement, repr=False, compare=False, kw_only=True)
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
     person_ids: PersonIds = field(default_factory=PersonIds, repr=False, compare=False, kw_only=True)

@@ -52,6 +52,8 @@ class Terms:
     """As in `LearnerContext`. The session finds it out, because the controller does not tell its layout."""
     plain_mean: bool = field(default=False, compare=False, kw_only=True)
     """Not compared, as it only decides on a warning."""
+    has_contributed: bool = field(default=False, compare=False, kw_only=True)
+    """Not compared, for the same reason."""
     passes_attestations: bool = field(default=True, compare=False, kw_only=True)
     """Whether the controller has that capability. Not compared, as it only decides on a warning or a refusal."""
     statistics: str = ""
@@ -85,6 +87,7 @@ class Terms:
             wrapped_name=response.wrapped_name if response.HasField("wrapped_name") else None,
             frozen_scales=response.frozen_scales,
             plain_mean=response.plain_mean,
+            has_contributed=response.has_contributed,
             passes_attestations=pb.CAPABILITY_ATTESTATIONS in response.capabilities,
             seed=response.seed if response.HasField("seed") else None,
             evaluator=response.evaluator,

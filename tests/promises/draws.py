@@ -206,6 +206,7 @@ class _Draw:
             "allTrainable": self.chance(0.5),
             "sendsModel": False,
             "frozenScales": True,
+            "hasContributed": True,
             "seed": 7,
             "plainMean": self.chance(0.5),
             "wrappedName": self.mostly("", "module.w"),

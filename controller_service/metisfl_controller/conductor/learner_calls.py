@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from metisfl.api.warnings import WarningReason
 from metisfl.federation.inheritance import inherited_settings
 from metisfl.federation.terms import (
     differential_privacy_of,
@@ -115,6 +116,8 @@ class LearnerCalls:
             spec = self._conductor.federation.spec
             self._conductor.privacy.joined(learner.id, spec)
             warn_of_release(learner.id, request.capabilities, spec, self._conductor.committed.warnings)
+            # Its group may have storage by now. Otherwise, the learner sends the warning again.
+            self._conductor.committed.warnings.withdraw(WarningReason.LEARNER_STATE_AT_RISK, learner.id)
         return learner
 
     def terms(self, learner: Learner) -> pb.JoinResponse:
@@ -136,6 +139,7 @@ class LearnerCalls:
             wrapped_name=committed.wrapped_name,
             frozen_scales=committed.frozen_scales,
             plain_mean=plain_mean,
+            has_contributed=learner.id in committed.contributions,
             evaluator=learner.evaluator,
             capabilities=announced_capabilities(),
             seed=spec.training.seed,

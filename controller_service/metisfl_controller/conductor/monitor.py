@@ -36,6 +36,7 @@ _DEFAULT_MESSAGES: dict[str, str] = {
     WarningReason.TASK_REPEATED: "its code crashed, and succeeded in a second attempt; the site's log has the error",
     WarningReason.TABLE_NOT_COMPARED: "a site has restarted without a digest of its rows; if its table has changed, "
     "the results are wrong, so create another federation",
+    WarningReason.LEARNER_STATE_LOST: "state that it keeps between rounds has started anew; the site's log names it",
     WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange",
     WarningReason.COLUMN_CONSTANT: "a column has the same value in all of its rows; the site's log names it",
     WarningReason.MODEL_UNCHANGED: "training did not change the model that it has merged; check the learning rate",

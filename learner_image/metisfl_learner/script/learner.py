@@ -81,7 +81,9 @@ class ScriptLearner(Learner):
         self._evaluated: Progress | None = None
         """Identifies the task whose model is already in the folder."""
         self._marker = context.state_dir and context.state_dir / "script-trained"
-        if self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid:
+        is_marked = self._marker and self._marker.exists() and self._marker.read_text() == context.federation_uid
+        # The marker is lost with the state directory. If the script keeps state, LearnerStateLost reports that.
+        if is_marked or (context.state_warnings.has_contributed and not self._keeps):
             self._warn_of_restart()
 
     @classmethod

@@ -40,6 +40,7 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
+from metisfl_learner.lost_state import StateWarnings, ends_with_pod
 from metisfl_learner.members import documented
 from metisfl_learner.parameters import Parameters
 from metisfl_learner.pending_warnings import PendingWarnings
@@ -174,6 +175,7 @@ def context_of(
         earlier_layout=terms.earlier_layout,
         plain_mean=terms.plain_mean,
         timeline=Timeline(terms.earlier_uids),
+        state_warnings=StateWarnings(terms.has_contributed, ends_with_pod(state_dir)),
         tables=replace(
             tables,
             splitting=splitting,

@@ -8,6 +8,7 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.checkpoints import Checkpoints
+from metisfl_learner.lost_state import StateWarnings, ends_with_pod
 from metisfl_learner.timeline import Timeline
 
 
@@ -42,9 +43,9 @@ class Site:
 
 @pytest.fixture
 def start(make_context, tmp_path):
-    def start(uid="first", earlier=(), ordinal=0, folder=tmp_path, **options):
+    def start(uid="first", earlier=(), ordinal=0, folder=tmp_path, contributed=False, in_pod=False, **options):
         context = replace(make_context(ordinal), state_dir=folder, federation_uid=uid, timeline=Timeline(earlier))
-        return Site(context, **options)
+        return Site(replace(context, state_warnings=StateWarnings(contributed, in_pod)), **options)
 
     return start
 
@@ -139,3 +140,57 @@ def test_a_failed_save_deletes_no_checkpoint(start, monkeypatch):
     site.train(1, 2)
     monkeypatch.setattr(np.lib.format, "write_array_header_1_0", full)
     assert site.train(3, 4, 5) == [1, 2]
+
+
+def test_a_learner_that_has_contributed_warns_only_if_its_state_is_gone(start, tmp_path):
+    late = start()
+    late.train(5)
+    restarted = start(contributed=True)
+    assert restarted.train(6) == [5, 6]
+    assert late.context.warnings.messages == restarted.context.warnings.messages == {}
+    for folder in (tmp_path / "new", None):
+        replaced = start(contributed=True, folder=folder)
+        assert replaced.train(7) == [7]
+        assert "starts anew with its seeds" in replaced.context.warnings.messages["LearnerStateLost"]
+
+
+def test_initial_values_do_not_hide_a_loss(start):
+    start(contributed=True).store.save(np.array([0]))
+    site = start(contributed=True)
+    site.train(7)
+    assert "LearnerStateLost" in site.context.warnings.messages
+
+
+def test_a_learner_without_state_has_nothing_to_lose(start):
+    site = start(contributed=True, in_pod=True)
+    site.begin(7, 7)
+    site.store.save(np.array(site.state(), np.int64))
+    assert site.context.warnings.messages == {}
+
+
+@pytest.mark.parametrize("inherited", [False, True])
+def test_a_restored_federation_has_lost_nothing(start, inherited):
+    start().train(1)
+    site = start("second", ("first",), contributed=True, inherited=inherited)
+    site.train(2)
+    assert site.context.warnings.messages == {}
+
+
+def test_one_warning_names_all_state_that_a_pod_would_lose(start):
+    context = start(in_pod=True).context
+    Checkpoints(context, "training-position").save(np.ones(1, np.uint8))
+    assert context.warnings.messages == {}
+    Checkpoints(context, "personal-tensors").save(np.ones(1, np.uint8))
+    Checkpoints(context, "residual").stage(np.ones(1, np.uint8))
+    assert list(context.warnings.messages) == ["LearnerStateAtRisk"]
+    assert "its personal tensors and residual of TopK if" in context.warnings.messages["LearnerStateAtRisk"]
+
+
+@pytest.mark.parametrize(("plugin", "expected"), [("empty-dir", True), ("csi", False)])
+def test_only_an_empty_dir_ends_with_its_pod(tmp_path, monkeypatch, plugin, expected):
+    mounts = tmp_path / "mountinfo"
+    source = f"/var/lib/kubelet/pods/1/volumes/kubernetes.io~{plugin}/metisfl-state"
+    mounts.write_text(f"812 790 254:0 {source} {tmp_path} rw,relatime - ext4 /dev/vda rw\n")
+    monkeypatch.setattr("metisfl_learner.lost_state._MOUNTS", mounts)
+    assert ends_with_pod(tmp_path) is expected
+    assert not ends_with_pod(None)

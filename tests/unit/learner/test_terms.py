@@ -12,6 +12,7 @@ CONNECTION = {
     "plain_mean": True,
     "wrapped_name": "module.weight",
     "frozen_scales": True,
+    "has_contributed": True,
     "sends_model": True,
     "trained_on": {"data": True},
     "group_settings": "{}",

@@ -509,6 +509,7 @@ class JoinResponse(_message.Message):
     ENCRYPTION_FIELD_NUMBER: _builtins.int
     SENDS_MODEL_FIELD_NUMBER: _builtins.int
     SEED_FIELD_NUMBER: _builtins.int
+    HAS_CONTRIBUTED_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
     federation: _builtins.str
@@ -558,6 +559,10 @@ class JoinResponse(_message.Message):
     """The answer to JoinRequest.wants_model. Controllers of earlier releases leave it out, and send no model."""
     seed: _builtins.int
     """spec.training.seed, for the learner's constructor. Training.seed already depends on it."""
+    has_contributed: _builtins.bool
+    """An update of this learner is in a committed version, so it should find the state that it keeps between rounds.
+    Never set if participants are secret, because the controller does not record them.
+    """
     @_builtins.property
     def lease(self) -> Global___Lease: ...
     @_builtins.property
@@ -624,10 +629,11 @@ class JoinResponse(_message.Message):
         encryption: Global___Encryption | None = ...,
         sends_model: _builtins.bool | None = ...,
         seed: _builtins.int | None = ...,
+        has_contributed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015
