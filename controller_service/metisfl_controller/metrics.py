@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
@@ -53,6 +54,12 @@ class ControllerMetrics:
         self.round_seconds = histogram(
             "metisfl_round_seconds", "Duration of a round, from its first task to its commit"
         )
+        self.round_deadline = Gauge(
+            "metisfl_round_deadline_timestamp_seconds",
+            "Start of the open round plus roundDeadlineSeconds, in seconds since the epoch; 0 if none is open",
+            ("federation",),
+            registry=of_rounds,
+        ).labels(**labels)
         self.aggregation_seconds = histogram(
             "metisfl_aggregation_seconds", "Time spent aggregating the updates of a round"
         )
@@ -151,6 +158,11 @@ class ControllerMetrics:
 
     def upload_to_output(self, outcome: str) -> None:
         self._output_uploads.labels(self._federation, outcome).inc()
+
+    def model_metrics(self, values: Mapping[str, float], source: str) -> None:
+        """The metrics of one version. Those that it lacks become NaN, so that a diverged model shows no old loss."""
+        for name, value in {**dict.fromkeys(self._model_metrics.get(source, ()), math.nan), **values}.items():
+            self.model_metric(name, value, source)
 
     def model_metric(self, name: str, value: float, source: str) -> None:
         """Learners choose the names of metrics, and Prometheus keeps a series for each name. So only the first

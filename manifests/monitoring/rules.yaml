@@ -43,22 +43,54 @@ spec:
         severity: warning
   - name: metisfl-federations
     rules:
+    - alert: MetisflControllerUnavailable
+      annotations:
+        description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says why the controller
+          does not run.'
+        runbook_url: docs/operations/alerts.md#metisflcontrollerunavailable
+        summary: A federation has no controller
+      expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="ControllerAvailable",
+        status="False", reason!~"Suspended|Queued|Expired|Failed"} )[15m:1m]) > 10
+      labels:
+        namespace: '{{ $labels.federation_namespace }}'
+        severity: warning
+    - alert: MetisflFederationBlocked
+      annotations:
+        description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says what has to be
+          corrected.'
+        runbook_url: docs/operations/alerts.md#metisflfederationblocked
+        summary: The operator cannot apply a federation
+      expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="Progressing",
+        status="False", reason!~"Suspended|Queued|Completed|Failed"} unless ignoring (condition) metisfl_operator_federation_condition{condition=~"ControllerAvailable|LearnersReady"}
+        )[20m:1m]) > 15
+      labels:
+        namespace: '{{ $labels.federation_namespace }}'
+        severity: warning
     - alert: MetisflFederationFailed
       annotations:
-        description: '`kubectl get mfed -A` lists it, and its condition Failed has the reason.'
+        description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the reason.'
         runbook_url: docs/operations/alerts.md#metisflfederationfailed
         summary: A federation has failed
-      expr: sum(delta(metisfl_operator_federations{state="failed"}[15m])) > 0
+      expr: group by (federation_namespace, federation) (metisfl_operator_federation_condition{condition="Failed", status="True"})
+        unless on (federation_namespace, federation) ( last_over_time(metisfl_operator_federation_condition{condition="Failed",
+        status="True"}[1d] offset 15m) unless on (federation_namespace, federation) last_over_time(metisfl_operator_federation_condition{condition="Failed",
+        status="False"}[15m]))
       labels:
+        namespace: '{{ $labels.federation_namespace }}'
         severity: warning
     - alert: MetisflLearnersMissing
       annotations:
-        description: '{{ $labels.namespace }}/{{ $labels.federation }} has only {{ $value }} learners ready.'
+        description: '`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners
+          and their problems.'
         runbook_url: docs/operations/alerts.md#metisfllearnersmissing
         summary: Learners are missing
-      expr: sum by (namespace, federation) (metisfl_learners{state="ready"}) < sum by (namespace, federation) (metisfl_learners{state="desired"})
-      for: 15m
+      expr: count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition="LearnersReady",
+        status="False", reason!~"ScaledDown|Starting|WaitingForSites"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
+        status="True"} )[20m:1m]) > 15 or count_over_time(group by (federation_namespace, federation) ( metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing",
+        reason=~"Starting|WaitingForSites|LearnersMissing"} and on (federation_namespace, federation) metisfl_operator_federation_condition{condition="ControllerAvailable",
+        status="True"} )[65m:1m]) > 60
       labels:
+        namespace: '{{ $labels.federation_namespace }}'
         severity: warning
     - alert: MetisflRoundsStalled
       annotations:
@@ -66,9 +98,10 @@ spec:
           take part in one.'
         runbook_url: docs/operations/alerts.md#metisflroundsstalled
         summary: A round does not end
-      expr: sum by (namespace, federation) (increase(metisfl_rounds_committed_total[2h])) == 0 and sum by (namespace, federation)
-        (metisfl_learners{state="participating"}) > 0
-      for: 30m
+      expr: count_over_time((max by (namespace, federation) (metisfl_learners{state="participating"}) > 0)[125m:1m]) > 120
+        and sum by (namespace, federation) (increase(metisfl_rounds_committed_total[2h])) == 0 unless max by (namespace, federation)
+        (metisfl_round_deadline_timestamp_seconds) > time()
+      for: 5m
       labels:
         severity: warning
     - alert: MetisflUploadsRejected

@@ -24,12 +24,49 @@ OPERATOR = 'namespace="metisfl-system", pod="operator-1"'
 FEDERATION = 'namespace="team-a", federation="digits"'
 OF_OPERATOR = {"namespace": "metisfl-system", "pod": "operator-1"}
 OF_FEDERATION = {"namespace": "team-a", "federation": "digits"}
+OF_CONDITION = {**OF_FEDERATION, "federation_namespace": "team-a"}
+DESCRIBE = "`metisfl describe digits -n team-a`"
+TRAINING = {
+    "ControllerAvailable": "True Serving",
+    "LearnersReady": "True AllConnected",
+    "Progressing": "True Training",
+    "Failed": "False NotFailed",
+}
+
+
+def conditions(*phases: tuple[int, dict[str, str] | None], pod: str = "operator-1") -> dict[str, str]:
+    """Each phase has its minutes, and the conditions that differ from TRAINING, or None if nothing is exported."""
+    minutes = [{} if changes is None else TRAINING | changes for length, changes in phases for _ in range(length)]
+    series = {}
+    for kind, state in {*TRAINING.items(), *(each for minute in minutes for each in minute.items())}:
+        status, reason = state.split()
+        labels = f'namespace="metisfl-system", pod="{pod}", federation_namespace="team-a", federation="digits"'
+        name = f'metisfl_operator_federation_condition{{{labels}, condition="{kind}", status="{status}", '
+        values = ("1" if minute.get(kind) == state else "stale" for minute in [*minutes, {}])
+        series[f'{name}reason="{reason}"}}'] = " ".join(values)
+    return series
+
+
+def without_controller(reason: str, learners: str = "Starting") -> dict[str, str]:
+    state = f"False {reason}"
+    return {"ControllerAvailable": state, "Progressing": state, "LearnersReady": f"False {learners}"}
+
+
+def first_round(begins: int, lasts: int, deadline: int) -> dict[str, str]:
+    """The controller's series. All times are in minutes."""
+    return {
+        f'metisfl_learners{{{FEDERATION}, state="participating"}}': f"0x{begins} 4x200",
+        f"metisfl_rounds_committed_total{{{FEDERATION}}}": f"0x{begins + lasts} 1+1x200",
+        f"metisfl_round_deadline_timestamp_seconds{{{FEDERATION}}}": f"0x{begins} {(begins + deadline) * 60}x200",
+    }
+
+
+FAILED = {"Failed": "True QuorumNotReached", "Progressing": "False Failed", "LearnersReady": "False ScaledDown"}
+STARTING = {"LearnersReady": "False Starting", "Progressing": "True LearnersMissing"}
 HEALTHY = {
+    **conditions((200, {})),
     f"metisfl_operator_watch_lag_seconds{{{OPERATOR}}}": "0x200",
     f'metisfl_operator_reconciles_total{{{OPERATOR}, result="error"}}': "3x200",
-    f'metisfl_operator_federations{{{OPERATOR}, state="failed"}}': "1x200",
-    f'metisfl_learners{{{FEDERATION}, state="desired"}}': "4x200",
-    f'metisfl_learners{{{FEDERATION}, state="ready"}}': "4x200",
     f'metisfl_learners{{{FEDERATION}, state="participating"}}': "4x200",
     f"metisfl_rounds_committed_total{{{FEDERATION}}}": "0+1x200",
     f'metisfl_uploads_total{{{FEDERATION}, outcome="rejected"}}': "2x200",
@@ -58,17 +95,29 @@ FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
         OF_OPERATOR,
         "operator-1 cannot create or update the objects of federations.",
     ),
+    "MetisflControllerUnavailable": (
+        conditions((200, without_controller("Unschedulable"))),
+        "11m",
+        OF_CONDITION,
+        f"{DESCRIBE} says why the controller does not run.",
+    ),
+    "MetisflFederationBlocked": (
+        conditions((200, {"Progressing": "False ApplyRejected"})),
+        "16m",
+        OF_CONDITION,
+        f"{DESCRIBE} says what has to be corrected.",
+    ),
     "MetisflFederationFailed": (
-        {f'metisfl_operator_federations{{{OPERATOR}, state="failed"}}': "1x30 2x100"},
+        conditions((30, {}), (100, FAILED)),
         "35m",
-        {},
-        "`kubectl get mfed -A` lists it, and its condition Failed has the reason.",
+        OF_CONDITION,
+        f"{DESCRIBE} gives the reason.",
     ),
     "MetisflLearnersMissing": (
-        {f'metisfl_learners{{{FEDERATION}, state="ready"}}': "3x200"},
+        conditions((200, {"LearnersReady": "False OutOfMemory"})),
         "16m",
-        OF_FEDERATION,
-        "team-a/digits has only 3 learners ready.",
+        OF_CONDITION,
+        f"{DESCRIBE} lists the learners and their problems.",
     ),
     "MetisflRoundsStalled": (
         {f"metisfl_rounds_committed_total{{{FEDERATION}}}": "7x200"},
@@ -112,8 +161,77 @@ def test_a_healthy_federation_is_silent(tmp_path: Path, groups: list[dict[str, A
     check(tmp_path, groups, [_case(HEALTHY, silent)])
 
 
+DEAD = without_controller("Crashed", learners="ControllerUnreachable")
+COMPLETE = {"Progressing": "False Completed", "LearnersReady": "False ScaledDown"}
+HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
+    # What happens in 200 minutes, and for how many minutes each alert fires.
+    "a slow start and a first round of 45 minutes": (
+        conditions((5, without_controller("Unschedulable")), (40, STARTING), (155, {})) | first_round(45, 45, 60),
+        {},
+    ),
+    "a first round of three hours, within its deadline": (first_round(0, 180, 240), {}),
+    "a first round after a long pause": (first_round(140, 50, 20), {}),
+    "a first round that passes its deadline": (first_round(0, 180, 150), {"MetisflRoundsStalled": 26}),
+    "a drain": (conditions((20, {}), (4, without_controller("Starting")), (176, {})), {}),
+    "a queue, a suspension, the end and its expiry": (
+        conditions(
+            *((50, without_controller(reason, "ScaledDown")) for reason in ("Queued", "Suspended")),
+            (50, COMPLETE),
+            (50, COMPLETE | {"ControllerAvailable": "False Expired"}),
+        ),
+        {},
+    ),
+    "a controller that is briefly up before its disk is full again": (
+        conditions(*[(9, without_controller("StateUnusable")), (1, {})] * 20),
+        {"MetisflControllerUnavailable": 189},
+    ),
+    "a dead controller, while another operator takes over": (
+        conditions((60, DEAD)) | conditions((61, None), (139, DEAD), pod="operator-2"),
+        {"MetisflControllerUnavailable": 190},
+    ),
+    "a dead controller that two operators report, until its federation is deleted": (
+        conditions((30, DEAD)) | conditions((30, DEAD), pod="operator-2"),
+        {"MetisflControllerUnavailable": 25},
+    ),
+    "learners that never start": (conditions((200, STARTING)), {"MetisflLearnersMissing": 140}),
+    "a failure, and later an outage of the operator": (
+        conditions((10, {}), (50, FAILED), (30, None), (110, FAILED)),
+        {"MetisflFederationFailed": 15},
+    ),
+    "a retry that fails again": (
+        conditions((10, {}), (50, FAILED), (2, {}), (138, FAILED)),
+        {"MetisflFederationFailed": 30},
+    ),
+}
+
+
+@pytest.mark.parametrize("history", HISTORIES)
+def test_which_alerts_fire_and_for_how_long(tmp_path: Path, history: str) -> None:
+    series, minutes = HISTORIES[history]
+    firing = 'sum by (alertname) (count_over_time(ALERTS{alertstate="firing"}[1d]))'
+    # Prometheus 3 leaves out the first instant of a range, and Prometheus 2 does not.
+    near = "".join(f" unless abs({firing} - {count}) <= 2" for count in minutes.values())
+    fired = [{"labels": f'{{alertname="{name}"}}', "value": 1} for name in minutes]
+    tests = [
+        {"expr": f"{firing} > bool 0", "eval_time": "199m", "exp_samples": fired},
+        {"expr": firing + near, "eval_time": "199m", "exp_samples": []},
+    ]
+    groups = yaml.safe_load((ROOT / "charts" / "metisfl" / "files" / "alerts.yaml").read_text())["groups"]
+    check(tmp_path, groups, [_case(HEALTHY | series, []) | {"promql_expr_test": tests}])
+
+
+def test_a_release_for_some_namespaces_reads_its_own_operator(tmp_path: Path, render: Render) -> None:
+    objects = render(rules={"enabled": True}, namespaces=["team-a"])
+    (found,) = [each for each in objects if each["kind"] == "PrometheusRule"]
+    groups, name = found["spec"]["groups"], "MetisflControllerUnavailable"
+    (rule,) = [rule for group in groups for rule in group["rules"] if rule["alert"] == name]
+    own = conditions((200, DEAD), pod=f"{found['metadata']['name']}-5d8f-x7k2p")
+    silent = [{"eval_time": "30m", "alertname": name, "exp_alerts": []}]
+    check(tmp_path, groups, [_firing(rule, own, *FAULTS[name][1:]), _case(conditions((200, DEAD)), silent)])
+
+
 def test_every_alert_has_a_section_in_the_runbook(rules: Rules) -> None:
-    headings = re.findall(r"^## (\w+)$", (ROOT / "docs" / "operations" / "alerts.md").read_text(), re.MULTILINE)
+    headings = re.findall(r"^## (Metisfl\w+)$", (ROOT / "docs" / "operations" / "alerts.md").read_text(), re.MULTILINE)
     assert headings == list(rules)
     for name, rule in rules.items():
         assert rule["annotations"]["runbook_url"] == f"docs/operations/alerts.md#{name.lower()}"

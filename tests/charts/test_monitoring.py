@@ -29,7 +29,7 @@ def exported() -> set[str]:
     """The names of all series that controller and operator can have."""
     registry = CollectorRegistry()
     ControllerMetrics(registry, "f", logger("test"))
-    OperatorMetrics(registry)
+    OperatorMetrics(registry).follow(dict, lambda: 0.0)
     suffixes = {"counter": ("_total",), "histogram": ("_bucket", "_sum", "_count"), "gauge": ("",)}
     return {f"{metric.name}{suffix}" for metric in registry.collect() for suffix in suffixes[metric.type]}
 

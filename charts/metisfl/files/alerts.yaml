@@ -21,28 +21,66 @@ groups:
         annotations:
           summary: The MetisFL operator keeps failing
           description: "{{ $labels.pod }} cannot create or update the objects of federations."
+  # Alerts that read the conditions from the operator also fire without a controller. Several alerts count minutes
+  # instead of using `for`, which would start again whenever a crashing pod is briefly up or the operator is replaced.
   - name: metisfl-federations
     rules:
+      - alert: MetisflControllerUnavailable
+        expr: >-
+          count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="ControllerAvailable", status="False", reason!~"Suspended|Queued|Expired|Failed"}
+          )[15m:1m]) > 10
+        labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
+        annotations:
+          summary: A federation has no controller
+          description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says why the controller does not run."
+      - alert: MetisflFederationBlocked
+        # Progressing repeats the problems of the controller and the learners, which have their own alerts.
+        expr: >-
+          count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="Progressing", status="False", reason!~"Suspended|Queued|Completed|Failed"}
+          unless ignoring (condition)
+          metisfl_operator_federation_condition{condition=~"ControllerAvailable|LearnersReady"}
+          )[20m:1m]) > 15
+        labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
+        annotations:
+          summary: The operator cannot apply a federation
+          description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` says what has to be corrected."
       - alert: MetisflFederationFailed
-        expr: sum(delta(metisfl_operator_federations{state="failed"}[15m])) > 0
-        labels: {severity: warning}
+        # A failure is old if it was there 15 minutes ago, and the federation has not been retried since.
+        expr: >-
+          group by (federation_namespace, federation) (metisfl_operator_federation_condition{condition="Failed", status="True"})
+          unless on (federation_namespace, federation) (
+          last_over_time(metisfl_operator_federation_condition{condition="Failed", status="True"}[1d] offset 15m)
+          unless on (federation_namespace, federation)
+          last_over_time(metisfl_operator_federation_condition{condition="Failed", status="False"}[15m]))
+        labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
           summary: A federation has failed
-          description: "`kubectl get mfed -A` lists it, and its condition Failed has the reason."
+          description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` gives the reason."
       - alert: MetisflLearnersMissing
+        # Learners without a known problem get an hour, because large images and data sets take long to load.
         expr: >-
-          sum by (namespace, federation) (metisfl_learners{state="ready"})
-          < sum by (namespace, federation) (metisfl_learners{state="desired"})
-        for: 15m
-        labels: {severity: warning}
+          count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition="LearnersReady", status="False", reason!~"ScaledDown|Starting|WaitingForSites"}
+          and on (federation_namespace, federation)
+          metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+          )[20m:1m]) > 15
+          or count_over_time(group by (federation_namespace, federation) (
+          metisfl_operator_federation_condition{condition=~"LearnersReady|Progressing", reason=~"Starting|WaitingForSites|LearnersMissing"}
+          and on (federation_namespace, federation)
+          metisfl_operator_federation_condition{condition="ControllerAvailable", status="True"}
+          )[65m:1m]) > 60
+        labels: {severity: warning, namespace: "{{ $labels.federation_namespace }}"}
         annotations:
           summary: Learners are missing
-          description: "{{ $labels.namespace }}/{{ $labels.federation }} has only {{ $value }} learners ready."
+          description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners and their problems."
       - alert: MetisflRoundsStalled
         expr: >-
-          sum by (namespace, federation) (increase(metisfl_rounds_committed_total[2h])) == 0
-          and sum by (namespace, federation) (metisfl_learners{state="participating"}) > 0
-        for: 30m
+          count_over_time((max by (namespace, federation) (metisfl_learners{state="participating"}) > 0)[125m:1m]) > 120
+          and sum by (namespace, federation) (increase(metisfl_rounds_committed_total[2h])) == 0
+          unless max by (namespace, federation) (metisfl_round_deadline_timestamp_seconds) > time()
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: A round does not end

@@ -32,7 +32,7 @@ from metisfl_controller.conductor.background import Background
 from metisfl_controller.conductor.code_check import CodeCheck
 from metisfl_controller.conductor.connections import Connections
 from metisfl_controller.conductor.fold_order import FoldOrder, order_of
-from metisfl_controller.conductor.gauges import update_gauges
+from metisfl_controller.conductor.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.handover import Handover
 from metisfl_controller.conductor.member_examples import member_examples
 from metisfl_controller.conductor.monitor import Monitor
@@ -299,7 +299,9 @@ class Conductor:
 
     async def run(self) -> None:
         """Drive the state machine until cancelled. Raises errors of background tasks, such as a full disk."""
+        update_model_metrics(self.metrics, self.committed)
         while True:
+            update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
             await self._background.watch(TICK_SECONDS)
             if self.uploads.failure is not None:
                 raise self.uploads.failure
@@ -311,7 +313,6 @@ class Conductor:
                 self._background.start(self.committed.save_code())
             if self._active_time.is_due:
                 self._background.start(self._active_time.save())
-            update_gauges(self.metrics, self.machine, self.connections, ended=self.committed.outcome is not None)
 
     def tick(self) -> None:
         """Time has passed."""
@@ -533,12 +534,9 @@ class Conductor:
 
     async def _record_metrics(self, known: m.RecordMetrics) -> None:
         self.monitor.evaluated(known, self.machine.plan.target)
-        for name, mean in known.means.items():
-            self.metrics.model_metric(name, mean.value, known.source)
-        for learner, report in known.reports.items():
-            if not report.only_for_means:
-                self.metrics.learner_metrics(learner, report.own_metrics)
+        update_learner_metrics(self.metrics, known.reports)
         await self.committed.record_metrics(known)
+        update_model_metrics(self.metrics, self.committed)
         shown = {name: round(mean.value, 6) for name, mean in known.means.items()}
         self._log.info("evaluated", extra={"version": known.version, "by": known.source, **shown})
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from ipaddress import ip_address, ip_network
 from typing import Any
 
 import pytest
@@ -14,6 +13,7 @@ from metisfl_operator.names import labels
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.network import network_policies
 from metisfl_operator.settings import NetworkSettings, Settings
+from tests.network_policies import Peer, admits
 
 Build = Callable[..., Federation]
 
@@ -32,31 +32,9 @@ def allows(
     port: int,
     address: str = "192.0.2.1",
 ) -> bool:
-    """Whether the policies let `pod` talk with `peer`, or with an address outside of the cluster; policies are united,
-    and none that applies means yes."""
-    applying = [
-        p["spec"]
-        for p in policies
-        if _picked(p["spec"]["podSelector"], pod) and direction.capitalize() in p["spec"]["policyTypes"]
-    ]
-    side = {"ingress": "from", "egress": "to"}[direction]
-    return not applying or any(
-        (side not in rule or any(_meets(entry, peer, address) for entry in rule[side]))
-        and ("ports" not in rule or port in [entry["port"] for entry in rule["ports"]])
-        for spec in applying
-        for rule in spec[direction]
-    )
-
-
-def _meets(entry: dict[str, Any], peer: dict[str, str], address: str) -> bool:
-    if "ipBlock" in entry:
-        return ip_address(address) in ip_network(entry["ipBlock"]["cidr"])
-    return _picked(entry.get("podSelector", {}), peer)
-
-
-def _picked(selector: dict[str, Any], pod: dict[str, str]) -> bool:
-    wanted: dict[str, str] = selector.get("matchLabels", {})
-    return wanted.items() <= pod.items()
+    """Whether the policies let `pod` talk with `peer` in its namespace, or with an address outside of the cluster."""
+    namespace = policies[0]["metadata"]["namespace"]
+    return admits(policies, direction, Peer("", namespace, pod), Peer(address, namespace, peer), port)
 
 
 @pytest.fixture
