@@ -42,17 +42,27 @@ def pids(folder: Path) -> list[int]:
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
-    def started(*arguments: str, seed: int | None = None, **parameters: str) -> ScriptLearner:
+    def started(
+        *arguments: str, seed: int | None = None, contributed: bool = False, **parameters: str
+    ) -> ScriptLearner:
         for name, value in (Command(arguments, tmp_path).variables() if arguments else {}).items():
             monkeypatch.setenv(name, value)
         place = PartitionPlace(0, 1), tmp_path / "state", logs.logger(__name__)
-        return ScriptLearner(LearnerContext("a-0", "f", parameters, *place, federation_uid="uid", seed=seed))
+        context = LearnerContext("a-0", "f", parameters, *place, federation_uid="uid", seed=seed)
+        context.state_warnings.has_contributed = contributed
+        return ScriptLearner(context)
 
     yield started
     if ScriptLearner._current is not None:
         ScriptLearner._current._close()
     assert not list(tmp_path.glob("state/exchange-*"))
     assert not (tmp_path / "pids").exists() or not any(map(alive, pids(tmp_path)))
+
+
+@pytest.mark.parametrize("contributed", [False, True])
+def test_a_restart_is_reported_also_without_the_state_directory(start, contributed):
+    learner = start(sys.executable, SCRIPT, contributed=contributed)
+    assert ("ScriptRestarted" in learner.context.warnings.messages) is contributed
 
 
 def test_a_script_runs_alone(tmp_path):
