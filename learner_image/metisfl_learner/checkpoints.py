@@ -78,17 +78,18 @@ class Checkpoints(ArrayStore):
         return self._stores[label].load(elements)
 
     def save(self, *parts: Flat) -> None:
-        self._warn_of_loss(*parts)
+        if any(part.size for part in parts):
+            self.require()
         self._save(self._context.timeline.now, *parts)
 
     def stage(self, array: Flat) -> Callable[[], None]:
-        self._warn_of_loss(array)
+        self.require()
         return partial(self._save, self._context.timeline.now, array)
 
-    def _warn_of_loss(self, *parts: Flat) -> None:
-        """Only saving shows that a learner needs this state. Plain SGD, for example, looks for state and has none."""
-        if any(part.size for part in parts):
-            self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
+    def require(self) -> None:
+        """The learner needs this state, so warn if it is lost or at risk. Saving implies that, but loading does not:
+        plain SGD, for example, looks for state and never has any."""
+        self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
 
     def _current(self, now: Moment | None) -> _Label | None:
         """The checkpoint that a task starts from, or has saved."""

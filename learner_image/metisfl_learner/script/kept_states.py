@@ -28,6 +28,10 @@ class KeptStates:
         self.initial = f"0-{hashlib.sha256(context.federation_uid.encode()).hexdigest()[:16]}"
         """The name of the state before the first round, which the script saves when it begins."""
 
+    def require(self) -> None:
+        """Warn now if the state is lost or at risk, because the next task may be the final evaluation."""
+        self._names.require()
+
     def current(self) -> str:
         """The name of the state that the task in progress starts from."""
         history = self._history()

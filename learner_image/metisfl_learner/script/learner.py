@@ -73,6 +73,8 @@ class ScriptLearner(Learner):
         if context.layouts.differ and (context.earlier_layout or (context.all_trainable and not context.plain_mean)):
             warn_of_earlier_layout(context)
         self._keeps: bool = described.get("keeps", False)
+        if self._keeps:
+            self._states.require()
         self.smallest_batch: int | None = described["smallest_batch"]
         """As the script declares it."""
         self._initial = self._read(Tensors.INITIAL, described["sent"])
@@ -242,8 +244,8 @@ class ScriptLearner(Learner):
             return
         self.context.warn(
             "ScriptRestarted",
-            "the script was started again, so its optimiser and schedule begin anew; to continue them, pass "
-            "keep=[optimizer, scheduler] to script.rounds()",
+            "the script was started again, so its optimiser, schedule and any personal layers begin anew; to continue "
+            "them, pass keep=[optimizer, scheduler] to script.rounds()",
         )
 
     def _warn_of_ignored(self, task: TrainingTask, reply: Message) -> None:

@@ -355,3 +355,11 @@ def test_lightning_with_two_optimisers_and_a_layer_that_is_unfrozen_later(tmp_pa
         learner = start(context(tmp_path), main)
         result = learner.train(received(learner.initial_weights()), task(1, steps=4))
         assert (result.batches, result.weights["first"][0], result.weights["second"][0]) == (4, 4, 4)
+
+
+def test_lost_state_is_reported_before_the_first_task(tmp_path):
+    replaced = context(tmp_path)
+    replaced.state_warnings.has_contributed = True
+    with scripts() as start:
+        start(replaced, lambda: own_loop([], Crash()))
+    assert list(replaced.warnings.messages) == ["LearnerStateLost"]
