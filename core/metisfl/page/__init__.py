@@ -53,12 +53,16 @@ def report_page(data: ChangesDocument) -> str:
 
 def comparison_page(data: Comparison) -> str:
     """The page of `metisfl compare`."""
-    return _page(_json(data), connect="'none'", template="comparison.html", modules=_COMPARISON_MODULES)
+    return _framed_page(data, "Comparison of runs", "comparison.html", _COMPARISON_MODULES)
 
 
 def publication_page(data: Publication) -> str:
     """The page of the results for publication. It has nothing else of the run."""
-    return _page(_json(data), connect="'none'", template="publication.html", modules=_PUBLICATION_MODULES)
+    return _framed_page(data, "Results for publication", "publication.html", _PUBLICATION_MODULES)
+
+
+def _framed_page(data: BaseModel, title: str, sections: str, modules: tuple[str, ...]) -> str:
+    return _page(_json(data), "'none'", "frame.html", modules, title=title, sections=_asset(sections))
 
 
 def _json(data: BaseModel) -> str:
@@ -76,9 +80,11 @@ def headers() -> dict[str, str]:
     }
 
 
-def _page(data: str, connect: str, template: str = "page.html", modules: tuple[str, ...] = _MODULES) -> str:
+def _page(
+    data: str, connect: str, template: str = "page.html", modules: tuple[str, ...] = _MODULES, **texts: str
+) -> str:
     parts = {"policy": _policy(connect, modules), "style": _asset("page.css"), "script": joined(*modules)}
-    return Template(_asset(template)).substitute(parts, data=data)
+    return Template(_asset(template)).substitute(parts, data=data, **texts)
 
 
 @cache
