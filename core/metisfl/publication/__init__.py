@@ -68,7 +68,8 @@ def _on_rounding(min_count: int) -> list[str]:
         "Percentages and survival curves come from rounded counts. Parts may not add up to their total.",
         "Means and coefficients are rounded to a step of about half their standard error. Errors, deviations and test "
         "statistics have two digits. Intervals, ratios and p-values are computed from these rounded numbers. "
-        "Rounding has not changed whether an interval includes no effect.",
+        "A p-value can therefore be several times larger or smaller than the exact one. Rounding has not changed "
+        "whether it is below 0.05, or whether an interval includes no effect.",
     ]
 
 

@@ -56,7 +56,7 @@ def _coefficient(exact: Term | Heterogeneity, error: float | None) -> dict[str, 
     freedom = min(_FREEDOMS, key=lambda each: abs(critical_value(each) - factor))
     step, reach = step_for(error), critical_value(freedom) * error
     has_effect = exact.lower > 0 or exact.upper < 0
-    size = _rounded_alike(abs(exact.estimate), step, lambda each: each > reach, is_significant=has_effect)
+    size = _rounded_size(abs(exact.estimate), step, reach, has_effect=has_effect)
     estimate = math.copysign(size, exact.estimate) + 0.0
     fields = {"p": _p(two_sided_p(estimate / error, freedom))}
     for name, ratio, value in (
@@ -68,6 +68,18 @@ def _coefficient(exact: Term | Heterogeneity, error: float | None) -> dict[str, 
         if getattr(exact, ratio) is not None and abs(value) < 700:
             fields[ratio] = _shortened(math.exp(value), math.exp(value) * min(step, 0.1), no_effect=1)
     return fields
+
+
+def _rounded_size(size: float, step: float, reach: float, *, has_effect: bool) -> float:
+    """The size of a coefficient, on the same side of `reach`, beyond which its interval excludes no effect.
+
+    If the multiple nearest to `reach` is on the wrong side, the next one would make a borderline result look clear. So
+    all sizes within half a step of `reach` get the middle of that range. No multiple stands for a narrower range.
+    """
+    side = 1 if has_effect else -1
+    if (rounded(reach, step) > reach) != has_effect and side * (size - reach) < step / 2:
+        return _shortened(reach + side * step / 4, step, no_effect=0)
+    return _rounded_alike(size, step, lambda each: each > reach, is_significant=has_effect)
 
 
 def _test(statistic: float, freedom: int) -> tuple[float, float]:

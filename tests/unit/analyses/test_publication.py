@@ -126,10 +126,23 @@ def test_rounding_keeps_each_conclusion():
         public, has_effect = with_rounded_numbers(exact), exact.p < 0.05
         assert (public.lower * public.upper > 0) == (public.p < 0.05) == has_effect
         assert (public.ratio_lower <= 1 <= public.ratio_upper) != has_effect
-        assert abs(public.estimate - exact.estimate) < 0.75 * error
+        assert abs(public.estimate - exact.estimate) < 0.35 * error
         assert public.p == pytest.approx(2 * stats.norm.sf(abs(public.estimate) / public.standard_error), rel=0.05)
         test = with_rounded_numbers(LogRankTest(chi_square=z * z, degrees_of_freedom=1, p=exact.p))
         assert (test.p < 0.05) == has_effect
+
+
+def test_a_borderline_result_stays_borderline():
+    public = with_rounded_numbers(Term(**term("arm", np.log(1.55), np.log(1.55) / stats.norm.isf(0.045 / 2))))
+    assert (public.ratio, public.p) == (1.58, 0.037)
+
+
+@pytest.mark.parametrize("error", [0.11, 0.19, 0.22, 0.24, 0.33, 0.45, 0.77])
+def test_each_published_coefficient_stands_for_at_least_half_a_step(error):
+    sizes = np.arange(error, 3 * error, estimates.step_for(error) / 40)
+    public = [with_rounded_numbers(Term(**term("age", size, error))).estimate for size in sizes.tolist()]
+    assert public == sorted(public)
+    assert np.unique(public, return_counts=True)[1][1:-1].min() >= 19
 
 
 def test_close_estimates_are_published_alike():
