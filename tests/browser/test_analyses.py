@@ -93,7 +93,9 @@ def test_weights_heterogeneity_and_tests_of_hazards_have_tables(browser, tmp_pat
     terms = ["arm", "days", "arm:days", "spline(dose, 0.5, 1, 2)"]
     hazards = run(frame, type="Cox", time="time", event="died", terms=terms, heterogeneity=True, **weights)
     table = run(frame, type="Table", by="arm", columns=[MARKUP, "stage"], **weights)
-    browser.show(report_of(AnalysesDocument({"hazards": hazards, "table": table}), tmp_path))
+    survival = {"time": "time", "event": "died"}
+    pooled = run(frame, type="Cox", terms=["arm"], curves={"type": "KaplanMeier", **survival}, **survival)
+    browser.show(report_of(AnalysesDocument({"hazards": hazards, "table": table, "pooled": pooled}), tmp_path))
     browser.until(lambda: browser.run("return document.querySelectorAll('article svg.plot').length"), "the plot")
     text = browser.run("return [...document.querySelectorAll('article')].map((each) => each.textContent).join()")
     for shown in (
@@ -101,6 +103,8 @@ def test_weights_heterogeneity_and_tests_of_hazards_have_tables(browser, tmp_pat
         f"all terms{hazards.proportional_hazards[-1].chi_square:.2f}",
         f"{MARKUP}{hazards.weighting.balance[0].before:.2f}",
         f"stage=I, %{table.characteristics[1].weighted_cells[0].percent:.1f}",
+        f"≈{pooled.proportional_hazards[-1].p:g}Time is transformed by a rounded Kaplan-Meier curve of all sites",
+        "each site's own Kaplan-Meier curve",
         "weighted (ATE)",
         "Firth's estimate",
     ):

@@ -14,6 +14,7 @@ from metisfl.wire.capabilities import (
     ATTACHMENTS,
     COLUMN_SUMS,
     PARTIAL_MODELS,
+    POOLED_CURVES,
     ROWS_OF_PERSONS,
     STABLE_SPLIT,
     Need,
@@ -147,6 +148,8 @@ class Connections:
         learner.attachments = ATTACHMENTS.number in request.capabilities
         learner.column_sums = COLUMN_SUMS.number in request.capabilities
         learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
+        # An aggregator does not announce the releases of its learners.
+        learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
         learner.stable_split = STABLE_SPLIT.number in request.capabilities
         self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
         return learner

@@ -92,6 +92,8 @@ class Learner:
     """Whether its release answers the questions of release 0.3.0 for the statistics of a table."""
     rows_of_persons: bool = False
     """Whether its release answers the question of that name."""
+    pooled_curves: bool = False
+    """Whether it can test proportional hazards along the survival curve of all sites."""
     wants_model: bool = False
     """Whether it has asked for the published model."""
     model_sent: bool = False

@@ -14,6 +14,7 @@ from metisfl.analyses.descriptive.weighted_table import WeightedTable
 from metisfl.analyses.interface import Analysis, AnalysisError, Result
 from metisfl.analyses.propensity import Weighted
 from metisfl.analyses.regression.analysis import Regression
+from metisfl.analyses.regression.pooled_curve import CoxWithPooledCurve, covering_curves
 from metisfl.analyses.survival.kaplan_meier import KaplanMeier
 from metisfl.analyses.survival.weighted_curves import WeightedKaplanMeier
 from metisfl.analyses.trees.boosting import BoostedTrees
@@ -48,11 +49,13 @@ def build_analysis(
     """Validates the entry again, because a site does not trust the controller.
 
     Type Custom imports the user's code, so a site asks its policy first. `component`: "controller" or "learner", for
-    messages about missing code. `study`: all entries, for one with weights.
+    messages about missing code. `study`: all entries, because weights and Cox models depend on others.
     Raises AnalysisError, and CodeError if the code cannot be imported.
     """
     if problems := spec.problems(table) or list(weights_problems(spec, study, masked=masked)):
         raise AnalysisError("; ".join(problems))
+    if curves := covering_curves(spec, table, study):
+        return CoxWithPooledCurve(spec, table, masked, curves)
     if spec.entrypoint is None:
         model = propensity_model(spec, study)
         built_in = (_WITH_WEIGHTS if model else _BUILT_IN)[spec.type]

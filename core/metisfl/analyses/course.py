@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from metisfl.analyses.building import build_analysis, document_of
 from metisfl.analyses.built_in import MIN_SITES, BuiltIn
 from metisfl.analyses.interface import AnalysisError, Question, Rows
+from metisfl.analyses.regression.pooled_curve import COUNT_TIMES, CoxWithPooledCurve
 from metisfl.analyses.sums import Step
 from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 from metisfl.entrypoints import CodeError, explain
@@ -35,8 +36,8 @@ class Course:
         # Kept for its cache, which the steps of an analysis share.
         self._no_rows = Rows.empty(self._analysis.columns)
 
-    def first(self, results: Mapping[str, AnalysisResult] | None = None) -> Step:
-        """`results`: those of the earlier analyses."""
+    def first(self, results: Mapping[str, AnalysisResult] | None = None, *, pools_curves: bool = True) -> Step:
+        """`results`: those of the earlier analyses. `pools_curves`: all sites have the capability PooledCurves."""
         analysis = self._analysis
         with _explained("first()"):
             question = analysis.first_after(results or {}) if isinstance(analysis, BuiltIn) else analysis.first()
@@ -44,6 +45,8 @@ class Course:
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
         if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:
             question = question.replace(**{MIN_SITES: self._min_sites})
+        if pools_curves and isinstance(analysis, CoxWithPooledCurve):
+            question = question.replace(**{COUNT_TIMES: 1})
         return self._step(1, question)
 
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:

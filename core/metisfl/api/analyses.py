@@ -227,6 +227,9 @@ class Heterogeneity(_Document):
     fixed_standard_error: Magnitude
 
 
+TimeScale: TypeAlias = Literal["PooledCurve", "SiteCurves", "Pieces"]
+
+
 class HazardsTest(_Document):
     """A test of whether hazard ratios stay the same over time."""
 
@@ -234,6 +237,12 @@ class HazardsTest(_Document):
     chi_square: Magnitude
     degrees_of_freedom: Setting
     p: Derived
+    time_scale: TimeScale | None = Field(
+        default=None,
+        description="How time is transformed: by the Kaplan-Meier curve of all sites, as in R's cox.zph, by each "
+        "site's own curve, or by the rank of the baseline's piece. Null in results of release 0.4.0",
+    )
+    rounded: bool = Field(default=False, description="The pooled curve is approximate, so chiSquare and p are rounded")
 
 
 class RegressionResult(_ResultOfEvents):

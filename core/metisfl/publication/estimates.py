@@ -42,6 +42,8 @@ def of_heterogeneity(exact: Heterogeneity, public: Heterogeneity) -> dict[str, A
 
 
 def of_test(exact: HazardsTest | LogRankTest, _: object) -> dict[str, Any]:
+    if isinstance(exact, HazardsTest) and exact.rounded:
+        return {"p": exact.p}
     statistic, p = _test(exact.chi_square, exact.degrees_of_freedom)
     return {"chi_square": statistic, "p": p}
 

@@ -141,6 +141,12 @@ FURTHER_MODELS = Capability(
     since="0.4.0",
     meaning="know this option of analyses",
 )
+POOLED_CURVES = Capability(
+    pb.CAPABILITY_POOLED_CURVES,
+    name="PooledCurves",
+    since="0.5.0",
+    meaning="test proportional hazards along the survival curve of all sites",
+)
 ANALYSED_ROWS = Capability(
     pb.CAPABILITY_ANALYSED_ROWS,
     name="AnalysedRows",
@@ -228,6 +234,7 @@ KNOWN = (
     ROWS_OF_PERSONS,
     ANALYSES,
     FURTHER_MODELS,
+    POOLED_CURVES,
     ANALYSED_ROWS,
     EXPRESSIONS,
     PRIVATE_TRAINING,

@@ -38,6 +38,12 @@ _MAX_FEATURES = 10
 _MAX_POINTS = 12
 _MAX_VALUE_CHARACTERS = 200
 
+_TIME_SCALES = {
+    "PooledCurve": "time is transformed by a rounded Kaplan-Meier curve of all sites, so p approximates R's cox.zph",
+    "SiteCurves": "time is transformed by each site's own Kaplan-Meier curve, so p differs from R's cox.zph",
+    "Pieces": "time is the rank of the baseline's piece, so p differs from R's cox.zph",
+}
+
 
 def analyses_lines(results: Mapping[str, AnalysisResult]) -> Iterator[str]:
     """For each analysis: a heading, its table, its problems, and an empty line."""
@@ -114,11 +120,18 @@ def _diagnostics(result: RegressionResult) -> Iterator[str]:
     yield from _table(["heterogeneity", "sites", "I²", "τ²", "p", title], rows)
     if rows and result.ratio_name:
         yield "a site at which a group has no events contributes Firth's estimate, unless a warning says it is left out"
-    rows = [
-        [_title(result, test.term or "all terms"), _fixed(test.chi_square, 2), str(test.degrees_of_freedom), _p(test.p)]
-        for test in result.proportional_hazards
-    ]
+    yield from _hazards_tests(result)
+
+
+def _hazards_tests(result: RegressionResult) -> Iterator[str]:
+    rows = []
+    for test in result.proportional_hazards:
+        statistic = f"≈{test.chi_square:g}" if test.rounded else _fixed(test.chi_square, 2)
+        p = f"≈{test.p:g}" if test.rounded and test.p >= 0.001 else _p(test.p)
+        rows.append([_title(result, test.term or "all terms"), statistic, str(test.degrees_of_freedom), p])
     yield from _table(["test of proportional hazards", "chi-square", "df", "p"], rows)
+    if rows and (scale := result.proportional_hazards[0].time_scale):
+        yield _TIME_SCALES[scale]
 
 
 def _weighted(result: RegressionResult | SurvivalResult) -> str:

@@ -6,6 +6,7 @@ import pandas as pd
 from metisfl.analyses.building import build_analysis
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.interface import Question, Rows
+from metisfl.analyses.regression.pooled_curve import COUNT_TIMES
 from metisfl.disclosure.sites import PREFIX
 from metisfl.disclosure.sites import consenting as with_consent
 from metisfl.spec.analyses import AnalysisSpec
@@ -33,9 +34,10 @@ def rows_of(frame, names):
     return Rows({name: numbers(frame[name]) for name in names}, held_out, persons)
 
 
-def analysis_of(frame, min_count=11, masked=True, propensity=None, **entry):
-    """`propensity`: the entry of the analysis that `weights` names."""
+def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, **entry):
+    """`propensity`: the entry of the analysis that `weights` names. `curves`: a KaplanMeier of the same study."""
     study = [AnalysisSpec(name="propensity", **propensity)] if propensity else []
+    study += [AnalysisSpec(name="curves", **curves)] if curves else []
     return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked, study=study)
 
 
@@ -52,6 +54,8 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
         earlier = run(frame, min_count, masked, min_sites=min_sites, consenting=consenting, **model)
         question = analysis.first_after({"propensity": earlier})
     question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
+    if "curves" in entry:
+        question = question.replace(**{COUNT_TIMES: 1})
     while isinstance(question, Question):
         if restarts:
             analysis = analysis_of(frame, min_count, masked, **entry)

@@ -125,7 +125,7 @@ class Analyses(SumsHost[Asked]):
             Course, entry, self._table, masked=self._masked, min_sites=min_sites, study=study
         )
         stored = await self._committed.in_store(lambda: self._stored.question(entry.name))
-        step = Step.model_validate_json(stored) if stored else await asyncio.to_thread(course.first, self.document.root)
+        step = Step.model_validate_json(stored) if stored else await self._first_step(course)
         while True:
             storing = asyncio.create_task(self._committed.in_store(partial(write, question=step.to_json())))
             try:
@@ -147,6 +147,12 @@ class Analyses(SumsHost[Asked]):
         self.document = AnalysesDocument({**self.document.root, entry.name: found})
         steps, seconds = plural(step.step, "step"), monotonic() - began
         self._log.info("analysis %s has its result after %s in %.2f s", entry.name, steps, seconds)
+
+    async def _first_step(self, course: Course) -> Step:
+        # A restarted controller knows the capabilities of a learner only after it has joined again.
+        contributors = await self.rounds.wait_for_contributors(_CENSUS)
+        pools_curves = all(self._connections.registry.learners[each].pooled_curves for each in contributors)
+        return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves)
 
     def _stored_result(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
         """After a restart, a weighted analysis also needs the coefficients that the result of its model hides."""

@@ -1,9 +1,9 @@
 """The course of a Glm or a Cox: `admit`, `fit` and `result` in turn.
 
-The first sum has counts and moments. They decide whether the model may be fitted, and give each term a centre and a
-scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further sum has the
-likelihood, the score and the information at the question's coefficients. A `final` sum at the estimate adds what
-robust errors and diagnostics need, and the sums of `heterogeneity` follow it.
+The first query asks for counts and moments. They decide whether the model may be fitted, and give each term a
+centre and a scale. Then `design_review` looks for a few rows or sites that a fit would show. Every further
+query asks for the likelihood, the score and the information at the question's coefficients. A `final` query at
+the estimate adds what robust errors and diagnostics need, and the queries of `heterogeneity` follow it.
 """
 
 from __future__ import annotations
@@ -60,8 +60,11 @@ class Regression(BuiltIn):
         super().check(rows, min_count)
         self._admission.check(rows, min_count)
 
+    def stage(self, question: Question) -> Describing | Reviewing | Fitting:
+        return self.model.stage(question)
+
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
-        match self.model.stage(question):
+        match self.stage(question):
             case Describing():
                 described = self._description.counts(rows) | self._description.describe(rows)
                 return described | self._admission.survey(rows, question)
@@ -74,7 +77,7 @@ class Regression(BuiltIn):
                 return sums
 
     def step(self, question: Question, totals: Arrays) -> Question | RegressionResult:
-        match self.model.stage(question):
+        match self.stage(question):
             case Describing():
                 return self._admit(question, totals)
             case Reviewing() as stage:

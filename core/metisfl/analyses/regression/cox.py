@@ -1,6 +1,6 @@
 """Cox regression, stratified by site, with Efron's method for ties.
 
-Each site is a stratum with its own baseline hazard, so it computes its partial likelihood alone and sends no times.
+Each site is a stratum with its own baseline hazard, so it computes its partial likelihood alone, without sending times.
 Without strata, sites would send sums for each time of an event, from which single patients' values can be read.
 """
 
@@ -25,7 +25,7 @@ from metisfl.analyses.regression.model import Estimates, Model, meat_of
 from metisfl.analyses.regression.stages import (
     Fitting,
 )
-from metisfl.api.analyses import HazardsTest, Problem
+from metisfl.api.analyses import HazardsTest, Problem, TimeScale
 
 
 class _Stratum:
@@ -41,8 +41,9 @@ class _Stratum:
         if len(order):  # This changes no sum, and avoids differences of large numbers.
             self.x -= self.x.mean(axis=1, keepdims=True)
         self.events = np.flatnonzero(event[order])
+        self.event_times = time[order][self.events]
         _, self.starts, self.tie, self.sizes = np.unique(
-            -time[order][self.events], return_index=True, return_inverse=True, return_counts=True
+            -self.event_times, return_index=True, return_inverse=True, return_counts=True
         )
         self.ends = self.events[self.starts + self.sizes - 1]
         self.fractions = (np.arange(len(self.events)) - self.starts[self.tie]) / self.sizes[self.tie]
@@ -63,15 +64,19 @@ class _Stratum:
     def mean_of_ties(self, values: Floats) -> Floats:
         return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
 
-    def trend(self) -> Floats:
-        """For each event, one half less the site's Kaplan-Meier estimate just before it. Unlike a time, this is
-        bounded, and says nothing about when events happened."""
+    def trend(self, pooled_curve: tuple[Floats, Floats] | None) -> Floats:
+        """For each event, one half less the Kaplan-Meier estimate just before it. Without a pooled curve, that is the
+        site's own estimate, which says nothing about when events happened."""
+        if pooled_curve is not None:
+            return np.asarray(0.5 - np.interp(self.event_times, *pooled_curve))
         factors = (1 - self.sizes / (self.ends + 1))[::-1]
         return np.asarray(0.5 - np.append(1, factors.cumprod()[:-1])[::-1][self.tie])
 
-    def derivatives(self, beta: Floats, *, with_trend: bool, with_meat: bool) -> tuple[float, Floats, Floats, Floats]:
-        """Likelihood, score, information and meat. `with_trend`: also of each term times `trend`, after the terms."""
-        size = len(beta) * (1 + with_trend)
+    def derivatives(
+        self, beta: Floats, trend: Floats | None, *, with_meat: bool
+    ) -> tuple[float, Floats, Floats, Floats]:
+        """Likelihood, score, information and meat. With a `trend`, those of each term times the trend follow."""
+        size = len(beta) * (1 if trend is None else 2)
         meat = np.zeros((size, size))
         if not len(self.events):
             return 0.0, np.zeros(size), meat, meat
@@ -80,7 +85,7 @@ class _Stratum:
         hazards, own = self.weights * np.exp(eta), self.weights[self.events]
         risk, shares = self.at_risk(hazards), self.mean_of_ties(own)
         means = np.array([self.at_risk(hazards * line) / risk for line in self.x])
-        trends = [np.ones(len(own)), self.trend()] if with_trend else [np.ones(len(own))]
+        trends = [np.ones(len(own))] if trend is None else [np.ones(len(own)), trend]
 
         def expected(factors: Floats) -> Floats:
             return hazards * self.while_at_risk(factors * shares / risk)
@@ -96,9 +101,9 @@ class _Stratum:
 
         if with_meat:
             scores = np.vstack([self.x * residuals(trend) for trend in trends])
-            for line, (trend, mean) in zip(scores, ((each, mean) for each in trends for mean in means), strict=True):
-                line += expected(trend * mean)
-                line[self.events] -= trend * own * self.mean_of_ties(mean)
+            for line, (factor, mean) in zip(scores, ((each, mean) for each in trends for mean in means), strict=True):
+                line += expected(factor * mean)
+                line[self.events] -= factor * own * self.mean_of_ties(mean)
             meat = meat_of(scores, self.persons)
         score = np.concatenate([self.x @ residuals(trend) for trend in trends])
         blocks = np.block([[information(one * other) for other in trends] for one in trends])
@@ -109,11 +114,12 @@ class Hazards(Model):
     """What the models of proportional hazards share.
 
     Their test is the score test of Grambsch and Therneau (Biometrika 81:515, 1994): whether a coefficient changes along
-    a trend in time. For it, the final sum has the score, the information and the meat of the model with these changes.
+    a trend in time. The final query asks for the score, information and meat of the model with these changes.
     """
 
     has_intercept = False
     method: str
+    time_scale: TimeScale
 
     def labels(self, totals: Arrays) -> dict[str, Any]:
         return {
@@ -170,11 +176,14 @@ class Hazards(Model):
             if kept.any() and (inverse := newton.inverse(part, kept)) is not None:
                 statistic, freedom = float(score[chosen] @ inverse @ score[chosen]), int(kept.sum())
                 p = chi_square_p(statistic, freedom)
-                yield HazardsTest(term=entry, chi_square=statistic, degrees_of_freedom=freedom, p=p)
+                yield HazardsTest(
+                    term=entry, chi_square=statistic, degrees_of_freedom=freedom, p=p, time_scale=self.time_scale
+                )
 
 
 class Cox(Hazards):
     is_stratified = True
+    time_scale = "SiteCurves"
     method = "Cox regression, stratified by site"
 
     def begin(self, totals: Arrays) -> dict[str, Any]:
@@ -185,7 +194,7 @@ class Cox(Hazards):
 
     def derivatives(self, prepared: _Stratum, stage: Fitting) -> dict[str, ArrayLike]:
         with_meat = self.wants_meat(stage)
-        found = prepared.derivatives(stage.beta, with_trend=self.has_diagnostics(stage), with_meat=with_meat)
-        likelihood, score, information, meat = found
+        trend = prepared.trend(stage.pooled_curve) if self.has_diagnostics(stage) else None
+        likelihood, score, information, meat = prepared.derivatives(stage.beta, trend, with_meat=with_meat)
         sums = {"likelihood": likelihood, **self.split(score, information, len(stage.beta))}
         return sums | {"meat": triangle(meat)} if with_meat else sums

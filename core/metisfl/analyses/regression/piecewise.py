@@ -54,6 +54,7 @@ class PiecewiseCox(Hazards):
         assert self.spec.baseline is not None
         self.cuts = np.array(list(map(float, self.spec.baseline.cuts)))
         self.hidden_coefficients = len(self.cuts) + 1
+        self.time_scale = "Pieces"
         self.method = f"Proportional hazards with a shared baseline in {self.hidden_coefficients} pieces"
 
     def summed(self, rows: Rows, scaling: Scaling) -> dict[str, Floats]:

@@ -60,6 +60,8 @@ class Fitting:
 
     is_only_pooled: bool
     compares_sites: bool
+    pooled_curve: tuple[Floats, Floats] | None = None
+    """Times, and the survival of all sites at them. Only `pooled_curve` sets it, because a site must check it."""
 
 
 def stage_of(

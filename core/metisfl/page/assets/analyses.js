@@ -51,6 +51,12 @@ const asDetails = (summary, table) => element("details", {}, element("summary", 
 const weighted = ({ weighting }) => (weighting ? `, weighted (${weighting.estimand})` : "");
 const smdText = (value) => value?.toFixed(2) ?? "–";
 
+const TIME_SCALES = {
+  PooledCurve: "Time is transformed by a rounded Kaplan-Meier curve of all sites, so p approximates R's cox.zph.",
+  SiteCurves: "Time is transformed by each site's own Kaplan-Meier curve, so p differs from R's cox.zph.",
+  Pieces: "Time is the rank of the baseline's piece, so p differs from R's cox.zph.",
+};
+
 /** The tables below a result: its weighted cells, heterogeneity, tests of proportional hazards, and balance. */
 function modelDetails(result, name) {
   const { groups = [], characteristics = [], heterogeneity = [], proportionalHazards = [], weighting, ratioName } = result;
@@ -74,8 +80,11 @@ function modelDetails(result, name) {
       ? element("p", { class: "soft" }, "A site at which a group has no events contributes Firth's estimate, unless a warning says it is left out.")
       : undefined,
     table("test of proportional hazards", ({ term }) => columnTitle(result, term ?? "all terms"), [
-      ["χ²", ({ chiSquare }) => statisticText(result, chiSquare)], ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)], ["p", ({ p }) => pText(p)],
+      ["χ²", ({ chiSquare, rounded }) => (rounded ? `≈${chiSquare}` : statisticText(result, chiSquare))],
+      ["df", ({ degreesOfFreedom }) => String(degreesOfFreedom)],
+      ["p", ({ p, rounded }) => (rounded && p >= 0.001 ? `≈${p}` : pText(p))],
     ], proportionalHazards),
+    proportionalHazards[0]?.timeScale && element("p", { class: "soft" }, TIME_SCALES[proportionalHazards[0].timeScale]),
     weighting && element("p", { class: "soft" }, `${weighting.estimand} weights for ${columnTitle(result, weighting.treatment)}=${weighting.treatedValue} from ${weighting.model}: `
       + `${weighting.effectiveTreated.toFixed(0)} treated and ${weighting.effectiveUntreated.toFixed(0)} untreated effective rows. Counts are not weighted.`),
     table("balance", level, [["SMD before", ({ before }) => smdText(before)], ["SMD after", ({ after }) => smdText(after)]], weighting?.balance ?? []),

@@ -67,6 +67,8 @@ class _CapabilityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Capability
     """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
     CAPABILITY_FURTHER_MODELS: _Capability.ValueType  # 168
     """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
+    CAPABILITY_POOLED_CURVES: _Capability.ValueType  # 169
+    """The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
     CAPABILITY_ANALYSED_ROWS: _Capability.ValueType  # 57
     """`analysedRows` in JoinResponse.table."""
     CAPABILITY_EXPRESSIONS: _Capability.ValueType  # 68
@@ -128,6 +130,8 @@ CAPABILITY_ANALYSES: Capability.ValueType  # 56
 """JoinResponse.analyses, and their questions (metisfl.analyses.sums)."""
 CAPABILITY_FURTHER_MODELS: Capability.ValueType  # 168
 """Interactions, splines, `sites`, `heterogeneity`, `weights`, `baseline` and further `errors` in JoinResponse.analyses."""
+CAPABILITY_POOLED_CURVES: Capability.ValueType  # 169
+"""The pooled survival curve in the questions of a Cox model (metisfl.analyses.regression.pooled_curve)."""
 CAPABILITY_ANALYSED_ROWS: Capability.ValueType  # 57
 """`analysedRows` in JoinResponse.table."""
 CAPABILITY_EXPRESSIONS: Capability.ValueType  # 68

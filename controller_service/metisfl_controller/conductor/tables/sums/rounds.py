@@ -92,6 +92,10 @@ class SumRounds:
                 self.log.warning("attempt %d at a sum has failed: %s", number, why)
         raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
+    async def wait_for_contributors(self, question: str) -> Set[str]:
+        """The contributors of a stored total, as soon as all are connected. Raises SumError if they do not return."""
+        return await self._gather(question, 0)
+
     def _attempt(self, learners: Set[str], question: str, shape: Shape) -> ClearAttempt:
         plan = self.plan()
         if plan.min_contributors is None:
