@@ -146,6 +146,7 @@ nav:
       - Warnings: reference/warnings.md
       - Special cases in training: reference/training.md
       - Options of regression models: reference/models.md
+      - Special cases of tables: reference/tables.md
       - Details of privacy protections: reference/privacy.md
       - The site service: reference/site-service.md
       - Details of confinement: reference/confinement.md
