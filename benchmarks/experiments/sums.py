@@ -76,8 +76,8 @@ def measure(commit: str, document: str, delays: list[float]) -> None:
         release, kernels = check_out(commit, Path(name)), Path(name) / "kernels"
         for rtt_ms in delays:
             (now, entries), (before, _) = (run(document, rtt_ms, environment_of(c, kernels)) for c in (ROOT, release))
-            times = f"{now:5.1f} ms a sum  {commit[:8]} {before:5.1f} ms  ratio {now / before:.2f}"
-            print(f"round trip {rtt_ms:3g} ms  {times}  ({entries:.1f} ledger entries a sum)")
+            times = f"{now:5.1f} ms per query  {commit[:8]} {before:5.1f} ms  ratio {now / before:.2f}"
+            print(f"round trip {rtt_ms:3g} ms  {times}  ({entries:.1f} ledger entries per query)")
 
 
 if __name__ == "__main__":

@@ -240,8 +240,8 @@ spec:
                     - None
                     type: string
                     default: Standard
-                    description: 'How numbers are scaled. Standard: by the mean and the standard deviation of all learners''
-                      training rows. Range: from min and max to -1 and 1. None: not at all.'
+                    description: 'How numeric columns are scaled. Standard: by the mean and the standard deviation of all
+                      learners'' training rows. Range: from min and max to -1 and 1. None: not at all.'
                   statistics:
                     enum:
                     - BeforeTraining
@@ -251,10 +251,10 @@ spec:
                     type: string
                     default: BeforeTraining
                     description: 'BeforeTraining: learners add up counts, means and histograms of their training rows, and
-                      missing numbers are filled with the mean. Only: the federation then ends. Disabled: missing numbers
-                      are filled with the middle between min and max. Private: for privacy.differentialPrivacy; learners add
-                      noise to means, deviations and counts, which costs a tenth of the budget, and clip values to min and
-                      max.'
+                      missing values of numeric columns are filled with the mean. Only: the federation then ends. Disabled:
+                      these values are filled with the midpoint of min and max. Private: for privacy.differentialPrivacy;
+                      learners add noise to means, deviations and counts, which costs a tenth of the budget, and clip values
+                      to min and max.'
                   minCount:
                     default: 11
                     description: Smallest count above 0 that the statistics show. A learner that has fewer values in a column
@@ -321,12 +321,12 @@ spec:
                       maxLength: 24
                       pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
                       type: string
-                      description: A table is refused if a row that is used gets a smaller number.
+                      description: A table is refused if a row that is used gets a smaller value.
                     max:
                       maxLength: 24
                       pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
                       type: string
-                      description: A table is refused if a row that is used gets a larger number.
+                      description: A table is refused if a row that is used gets a larger value.
                     auxiliary:
                       type: boolean
                       description: Only other expressions read it, as with table.columns. A date is always auxiliary.
@@ -407,7 +407,7 @@ spec:
                       maxItems: 500
                       minItems: 1
                       type: array
-                      description: 'Table: those of its numbers that also get a median and quartiles. Sites send histograms
+                      description: 'Table: the numeric columns that also get a median and quartiles. Sites send histograms
                         of them.'
                     family:
                       enum:
@@ -421,8 +421,8 @@ spec:
                       maxLength: 100
                       minLength: 1
                       type: string
-                      description: 'Glm, BoostedTrees: the column to explain. For Binomial, a number that is 0 or 1, or a
-                        category of two values, of which the second is the event. Poisson also accepts these, and then estimates
+                      description: 'Glm, BoostedTrees: the column to explain. For Binomial, a numeric column of 0 and 1, or
+                        a category of two values, of which the second is the event. Poisson also accepts these, and then estimates
                         risk ratios.'
                     terms:
                       items:
@@ -516,8 +516,8 @@ spec:
                       maxLength: 100
                       minLength: 1
                       type: string
-                      description: 'KaplanMeier, Cox: a number that is 1 for an event and 0 for censoring, or a category of
-                        two values, of which the second is the event.'
+                      description: 'KaplanMeier, Cox: a numeric column with 1 for an event and 0 for censoring, or a category
+                        of two values, of which the second is the event.'
                     timeStep:
                       maxLength: 24
                       pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -543,7 +543,7 @@ spec:
                       maximum: 6
                       minimum: 1
                       type: integer
-                      description: 'BoostedTrees: the levels of splits in a tree. Each level takes one sum. Default: 4.'
+                      description: 'BoostedTrees: the levels of splits in a tree. Each level takes one query. Default: 4.'
                     learningRate:
                       maxLength: 24
                       pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$

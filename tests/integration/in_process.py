@@ -90,6 +90,7 @@ async def learn(
     gate: Gate | None = None,
     share_errors: bool = False,
     worker: Worker | None = None,
+    framework: str = "",
     **sharing: bool,
 ) -> None:
     """One learner until STOP. Its state is in `folder`/ORDINAL. `capabilities`: by default those of today."""
@@ -106,6 +107,7 @@ async def learn(
             protocol_version=PROTOCOL_VERSION,
             group=group,
             ordinal=ordinal,
+            framework=framework,
             codecs=supported_codecs(),
             compressions=supported_compressions(),
             capabilities=pb.Capability.values() if capabilities is None else capabilities,

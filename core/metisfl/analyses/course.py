@@ -65,7 +65,7 @@ class Course:
         if has_rules and MIN_SITES not in step.arrays:
             message = (
                 "a site had release 0.3.0 when the study began, so nothing has checked whether a few rows or a few "
-                "sites make up a number of this result; review it before you pass it on, or upgrade all sites and run "
+                "sites dominate a value of this result; review it before you pass it on, or upgrade all sites and run "
                 "a new study"
             )
             yield Problem(reason=ProblemReason.DISCLOSURE_NOT_CHECKED, message=message)

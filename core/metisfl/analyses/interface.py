@@ -138,7 +138,7 @@ class Analysis(ABC):
 
     @abstractmethod
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
-        """A site's part of each sum.
+        """A site's answer to a question: the arrays that are added up over all sites.
 
         Names, shapes and types may depend on the question, but not on the rows, of which there may be none. Integers
         are counts: they and their totals are from 0 to below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude,

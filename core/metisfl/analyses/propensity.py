@@ -239,7 +239,7 @@ class Weighted(BuiltIn):
         if names := list(dict.fromkeys(each.column for each in weighting.balance if each.after is None)):
             message = (
                 f"after weighting, the groups of '{self._treatment}' may still differ in {listed(names)}: the balance "
-                "is withheld, because a few rows or sites would make it up; merge rare values, transform extreme "
+                "is withheld, because a few rows or sites would dominate it; merge rare values, transform extreme "
                 "ones, or use the estimand Overlap"
             )
             yield Problem(reason=ProblemReason.IMBALANCE, message=message, terms=names)

@@ -179,7 +179,7 @@ class Term(_Document):
     """A coefficient. Without an estimate, a problem names the term, unless no row has its value."""
 
     name: str = Field(
-        description="Intercept, a number's column, column=value, spline(column)1, or such names with colons"
+        description="Intercept, a numeric column, column=value, spline(column)1, or such names with colons"
     )
     column: str | None = None
     value: str | None = None
@@ -284,7 +284,7 @@ class Group(_Document):
 class Cell(_Document):
     """One group's part of a characteristic."""
 
-    count: Count | None = Field(default=None, description="Rows with this value; for a number, rows with any value")
+    count: Count | None = Field(default=None, description="Rows with this value; for a numeric column, with any value")
     percent: Derived | None = Field(default=None, description="Categories: of the group's rows")
     mean: Estimate | None = None
     deviation: Magnitude | None = Field(default=None, description="Standard deviation, with n - 1 as divisor")
@@ -296,7 +296,7 @@ class Cell(_Document):
 
 
 class Characteristic(_Document):
-    """A line of a baseline table: a number, a value of a category, or the missing values of either."""
+    """A line of a baseline table: a numeric column, a value of a category, or the missing values of either."""
 
     column: str
     kind: Literal["Number", "Value", "Missing"]

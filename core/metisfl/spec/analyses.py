@@ -122,15 +122,15 @@ class AnalysisSpec(SpecModel):
     """Table, Custom: the columns that it reads. Default: all."""
 
     medians: ColumnNames | None = None
-    """Table: those of its numbers that also get a median and quartiles. Sites send histograms of them."""
+    """Table: the numeric columns that also get a median and quartiles. Sites send histograms of them."""
 
     family: Family | None = None
     """Glm: Binomial for logistic regression, Poisson for counts, Gaussian for linear regression. BoostedTrees:
     Binomial or Gaussian; by default Binomial if the outcome has only 0 and 1, or is a category."""
 
     outcome: Text | None = None
-    """Glm, BoostedTrees: the column to explain. For Binomial, a number that is 0 or 1, or a category of two values, of
-    which the second is the event. Poisson also accepts these, and then estimates risk ratios."""
+    """Glm, BoostedTrees: the column to explain. For Binomial, a numeric column of 0 and 1, or a category of two
+    values, of which the second is the event. Poisson also accepts these, and then estimates risk ratios."""
 
     terms: ColumnNames | None = None
     """Glm, Cox, BoostedTrees: the explaining columns. A category's first value is the reference. Default for
@@ -164,8 +164,8 @@ class AnalysisSpec(SpecModel):
     """KaplanMeier, Cox: the column with the time until the event or until censoring. KaplanMeier requires its max."""
 
     event: Text | None = None
-    """KaplanMeier, Cox: a number that is 1 for an event and 0 for censoring, or a category of two values, of which the
-    second is the event."""
+    """KaplanMeier, Cox: a numeric column with 1 for an event and 0 for censoring, or a category of two values, of
+    which the second is the event."""
 
     time_step: PositiveDecimalString | None = None
     """KaplanMeier: times are rounded up to multiples of this before sites count them. Default: 1."""
@@ -178,7 +178,7 @@ class AnalysisSpec(SpecModel):
     """BoostedTrees: the number of trees. Default: 50."""
 
     max_depth: Annotated[int, Field(ge=1, le=6)] | None = None
-    """BoostedTrees: the levels of splits in a tree. Each level takes one sum. Default: 4."""
+    """BoostedTrees: the levels of splits in a tree. Each level takes one query. Default: 4."""
 
     learning_rate: PositiveFraction | None = None
     """BoostedTrees: the factor of each tree's values. Default: 0.3."""
@@ -276,10 +276,10 @@ def _misfits(entry: AnalysisSpec, table: TableSpec) -> Iterator[str]:
             yield f"{field} must be a column of type Number, and '{name}' is a category"
     for field, name in {"event": entry.event, "outcome": entry.outcome if is_binary else None}.items():
         if name is not None and len(values := columns[name].values or "01") != 2:
-            yield f"{field} must be a number or a category of two values, and '{name}' has {len(values)}"
+            yield f"{field} must be a numeric column or a category of two values, and '{name}' has {len(values)}"
     described = [name for name in entry.variables(table) if columns[name].is_number]
     if others := [name for name in entry.medians or () if name not in described]:
-        yield f"medians must name numbers among its columns, and '{others[0]}' is not one"
+        yield f"medians must name numeric columns of the analysis, and '{others[0]}' is not one"
     if entry.time is not None and (longest := columns[entry.time].max) is not None:
         for time in entry.times or ():
             if Decimal(time) > Decimal(longest) or Fraction(time) % Fraction(entry.step_of_time):

@@ -45,10 +45,10 @@ class DerivedSpec(SpecModel):
     false and true of a condition; or the texts that if-else chooses from."""
 
     min: SignedDecimalString | None = None
-    """A table is refused if a row that is used gets a smaller number."""
+    """A table is refused if a row that is used gets a smaller value."""
 
     max: SignedDecimalString | None = None
-    """A table is refused if a row that is used gets a larger number."""
+    """A table is refused if a row that is used gets a larger value."""
 
     auxiliary: bool | None = None
     """Only other expressions read it, as with table.columns. A date is always auxiliary."""
@@ -152,7 +152,9 @@ class Recipe(SpecModel):
             return self.table
         columns = [each.model_copy(update={"optional": None}) for each in self.columns.values() if not each.is_hidden]
         if not columns:
-            raise _broken("table", "all columns are dates or auxiliary; derive a number or a category from them")
+            raise _broken(
+                "table", "all columns are dates or auxiliary; derive a numeric or categorical column from them"
+            )
         self.criteria  # noqa: B018 - raises if they are not valid
         return _validated(DerivedTable, "derived", {**dict(self.table), "columns": columns, "recipe": self})
 

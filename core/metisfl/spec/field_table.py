@@ -93,10 +93,10 @@ ROWS: tuple[Row, ...] = (
     *_rows("initialModel", "from file url sha256 federation", SECTION, OWN, SIMULATED),
     # A simulation refuses `statistics` unless it is Disabled, which is not the default.
     *_rows("table", "columns target event person scaling statistics minCount", SECTION, INHERITED_WHOLE, SIMULATED),
-    Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients add up no sums; use `metisfl run`"),
+    Row("table.analysedRows", SECTION, INHERITED_WHOLE, "clients answer no queries; use `metisfl run`"),
     Row("derived", VALUE, INHERITED, SIMULATED),
     Row("where", VALUE, INHERITED, SIMULATED),
-    Row("analyses", VALUE, INHERITED, "clients add up no sums; use `metisfl run`"),
+    Row("analyses", VALUE, INHERITED, "clients answer no queries; use `metisfl run`"),
     *_rows("training", "epochs steps batchSize learningRate", NOTHING, OWN, SIMULATED),
     # Inherited because it determines a capability that learners need to join.
     Row("training.proximalMu", NOTHING, INHERITED, SIMULATED),

@@ -139,14 +139,14 @@ class TableSpec(SpecModel):
     out together, also after they were edited. Its values never leave the site."""
 
     scaling: Scaling = Scaling.STANDARD
-    """How numbers are scaled. Standard: by the mean and the standard deviation of all learners' training rows. Range:
-    from min and max to -1 and 1. None: not at all."""
+    """How numeric columns are scaled. Standard: by the mean and the standard deviation of all learners' training rows.
+    Range: from min and max to -1 and 1. None: not at all."""
 
     statistics: StatisticsMode = StatisticsMode.BEFORE_TRAINING
-    """BeforeTraining: learners add up counts, means and histograms of their training rows, and missing numbers are
-    filled with the mean. Only: the federation then ends. Disabled: missing numbers are filled with the middle between
-    min and max. Private: for privacy.differentialPrivacy; learners add noise to means, deviations and counts, which
-    costs a tenth of the budget, and clip values to min and max."""
+    """BeforeTraining: learners add up counts, means and histograms of their training rows, and missing values of
+    numeric columns are filled with the mean. Only: the federation then ends. Disabled: these values are filled with the
+    midpoint of min and max. Private: for privacy.differentialPrivacy; learners add noise to means, deviations and
+    counts, which costs a tenth of the budget, and clip values to min and max."""
 
     min_count: Annotated[int, Field(ge=1, le=1_000_000)] = 11
     """Smallest count above 0 that the statistics show. A learner that has fewer values in a column contributes nothing

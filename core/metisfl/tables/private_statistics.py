@@ -149,7 +149,7 @@ class PrivateDeviations(PrivateQuestion):
         numbers = {column.name: column for column in _described(units.table) if column.is_number}
         for name, centre in self.centres.items():
             if name not in numbers:
-                raise SumError(f"spec.table has no number '{name}' with min and max")
+                raise SumError(f"spec.table has no numeric column '{name}' with min and max")
             distances = np.abs(_normalised(units.columns[name].take(units.rows), numbers[name]) - centre)
             yield _fixed_sum(np.minimum(np.nan_to_num(distances), 1) - 0.5, shares)
 

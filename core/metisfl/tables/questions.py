@@ -347,7 +347,7 @@ def _width(column: ColumnSpec) -> int:
 
 def _check_numbers(table: TableSpec, names: Iterable[str]) -> None:
     if unknown := set(names) - {column.name for column in table.columns if column.is_number}:
-        raise SumError(f"spec.table has no number '{min(unknown)}'")
+        raise SumError(f"spec.table has no numeric column '{min(unknown)}'")
 
 
 def _power_sums(values: NDArray[np.float64]) -> list[int]:

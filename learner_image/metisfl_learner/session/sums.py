@@ -74,7 +74,7 @@ class SumsSession:
             attestation = self.protection.attest_sum(task.task_id)
             return pb.SumMessage(task_id=task.task_id, values=words.tobytes(), attestation=attestation)
         except ValueError as error:
-            self.log.warning("no contribution to the sum: %s", error)
+            self.log.warning("no answer to the query: %s", error)
             text = shareable_text(error, share_text=True)  # never the cells that an error of a table quotes
             return pb.SumMessage(task_id=task.task_id, failure=text[:MAX_ERROR_CHARACTERS])
 

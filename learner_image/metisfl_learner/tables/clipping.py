@@ -42,7 +42,7 @@ def read_clipped(
         for column in columns
     }
     message = (
-        "numbers beyond min or max are clipped, and values that a category does not declare are taken as missing; "
+        "values beyond min or max are clipped, and values that a category does not declare are taken as missing; "
         "check units, spellings and codes for missing values"
     )
     warning = (WarningReason.VALUES_BEYOND_BOUNDS.value, message, f"{rows.name}: {beyond}")

@@ -161,7 +161,7 @@ class _Column:
         has_codes = self.are_whole and 0 < len(self.distinct) <= (_MAX_CLASSES if self.is_target else _MAX_CODES)
         if self.error:
             is_category = has_codes and len(self.counts) <= min(2 * _MAX_CODES, len(self.rows) // 2)
-            outcome = "is a category, and not a number" if is_category else "has a cell that learners will refuse"
+            outcome = "is categorical, and not numeric" if is_category else "has a cell that learners will refuse"
             self._note(f"{outcome}: in row {self.rows[self.error.index]}, {self.error}")
             return self._words() if is_category else self._number()
         if self.cells.labels and len(self.distinct) and set(self.distinct.tolist()) <= self.cells.labels.keys():
@@ -184,7 +184,7 @@ class _Column:
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()
         most = MAX_VALUES if self.is_target else min(MAX_VALUES, max(2, len(self.rows) // 2))
         if not self.is_target and 2 * sum(map(bool, map(DATE.fullmatch, counts))) > len(counts) > 2:
-            problem = "it has dates; declare it with type Date to derive a number such as an age"
+            problem = "it has dates; declare it with type Date to derive a numeric column such as an age"
         elif not 0 < len(counts) <= most:
             problem = f"it has {len(counts)} different values in {len(self.rows)} rows, and a category at most {most}"
         elif max(map(len, counts)) > MAX_TEXT:

@@ -259,7 +259,7 @@ def _parsed(cells: Cells, column: ColumnSpec, notation: Notation, strict: bool) 
     if column.values is not None:
         return to_indices(cells, column.values, notation, strict=strict)
     if notation.own.values:
-        raise TableError(f"{PREFIX}values.{column.name} is for categories, and the column is a number", column.name)
+        raise TableError(f"{PREFIX}values.{column.name} is for categories, and the column is numeric", column.name)
     return to_numbers(cells, column, notation)
 
 

@@ -24,7 +24,7 @@ class Examples(NamedTuple):
     """Shape (examples, features)."""
 
     y: NDArray[Any]
-    """Shape (examples,). int64 indices into `Table.classes`, or float32 if the target is a number. Without a target,
+    """Shape (examples,). int64 indices into `Table.classes`, or float32 if the target is numeric. Without a target,
     the same array as `x`. With `table.event`, float32 of shape (examples, 2): the time, and 1 for an event or 0."""
 
 

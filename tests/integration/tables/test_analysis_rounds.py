@@ -510,29 +510,22 @@ async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp
     assert [entry["examples"] for entry in entries(tmp_path / "gate", "analysis")] == [900] * 3
 
 
-def survival_study(**spec):
-    survival = {"time": "time", "event": "died"}
-    return study(
-        {"name": "hazards", "type": "Cox", "terms": ["age"], **survival},
-        {"name": "curves", "type": "KaplanMeier", **survival},
-        table={"columns": [{"name": "age"}, {"name": "time", "max": "1100"}, {"name": "died"}]},
-        **spec,
-    )
-
-
-@pytest.mark.parametrize(("lacking", "scale"), [(None, "PooledCurve"), (pb.CAPABILITY_POOLED_CURVES, "SiteCurves")])
-async def test_hazards_are_tested_along_the_pooled_curve_if_all_sites_support_it(tmp_path, lacking, scale):
-    async with federation_of(tmp_path, 3, survival_study(**MASKS)) as (start, api):
-        first = start(0, patients(100), capabilities=set(pb.Capability.values()) - {lacking})
+@pytest.mark.parametrize(
+    ("first_site", "scale"),
+    [
+        ({}, "PooledCurve"),
+        ({"capabilities": set(pb.Capability.values()) - {pb.CAPABILITY_POOLED_CURVES}}, "SiteCurves"),
+        ({"framework": Aggregator.framework}, "SiteCurves"),
+    ],
+)
+async def test_hazards_are_tested_along_the_pooled_curve_if_all_sites_support_it(tmp_path, first_site, scale):
+    curves = {"name": "curves", "type": "KaplanMeier", "time": "time", "event": "died"}
+    model = curves | {"name": "hazards", "type": "Cox", "terms": ["age"]}
+    table = {"columns": [{"name": "age"}, {"name": "time", "max": "1100"}, {"name": "died"}]}
+    async with federation_of(tmp_path, 3, study(model, curves, table=table, **MASKS)) as (start, api):
+        first = start(0, patients(100), **first_site)
         await asyncio.gather(first, start(1, patients(100, 1)), start(2, patients(100, 2)))
         assert (await get(api, "analyses"))["hazards"]["proportionalHazards"][0]["timeScale"] == scale
-
-
-async def test_with_an_aggregator_hazards_are_tested_along_the_curve_of_each_site(tmp_path):
-    sites = [site(tmp_path, number, patients(100, number)) for number in range(3)]
-    async with running(tmp_path, sites[:2], sites[2], **survival_study()) as (root, _, tasks):
-        await asyncio.gather(*tasks)
-        assert (await get(root, "/v1/analyses"))["hazards"]["proportionalHazards"][0]["timeScale"] == "SiteCurves"
 
 
 async def test_a_model_is_reviewed_and_fitted_through_an_aggregator(tmp_path):

@@ -127,5 +127,7 @@ def test_quartiles_of_a_number_that_varies_at_one_site_are_withheld():
 
 
 def test_only_numbers_of_the_table_have_medians():
-    with pytest.raises(AnalysisError, match="medians must name numbers among its columns, and 'stage' is not one"):
+    with pytest.raises(
+        AnalysisError, match="medians must name numeric columns of the analysis, and 'stage' is not one"
+    ):
         run(patients(), **TABLE, medians=["age", "stage"])

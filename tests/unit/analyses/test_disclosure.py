@@ -40,7 +40,7 @@ def test_a_sparse_cell_of_an_additive_model_is_allowed():
 
 
 def test_without_masks_a_site_refuses_a_model_that_would_show_a_few_of_its_rows():
-    with pytest.raises(AnalysisError, match="fewer than 11 rows that make up a combination of 'a' and 'both'"):
+    with pytest.raises(AnalysisError, match="fewer than 11 rows that dominate a combination of 'a' and 'both'"):
         run(with_cells(2, 99).assign(site=0), masked=False, **LINEAR, terms=["a", "b", "both"])
 
 

@@ -111,7 +111,7 @@ def test_analyses_need_no_entrypoint_are_fixed_and_are_not_simulated():
     assert plain.spec.learner.entrypoint == "metisfl_learner.adapters.statistics:StatisticsLearner"
     assert parse_federation(plain.model_dump(mode="json", by_alias=True, exclude_none=True)) == plain
     assert "analyses is fixed" in immutable_changes(plain, federation(analyses=[{"name": "b", "type": "Table"}]))[0]
-    assert refusals(plain.spec)[0] == "spec.analyses cannot be simulated: clients add up no sums; use `metisfl run`"
+    assert refusals(plain.spec)[0] == "spec.analyses cannot be simulated: clients answer no queries; use `metisfl run`"
 
 
 @pytest.mark.parametrize(

@@ -160,8 +160,8 @@ class Statistics(SumsHost[Question]):
                 WarningReason.VALUES_MERGED,
                 f"fewer than minContributors ({minimum}) sites have some values of "
                 f"{listed([repr(name) for name in few])}, so the statistics merge these with others, or have only "
-                "the magnitude of a number, which also makes its scaling for training coarse; these sites can "
-                "consent with showOwnSums in their policies",
+                "the magnitude of a numeric column, which also makes its scaling for training coarse; these sites "
+                "can consent with showOwnSums in their policies",
             )
         return few
 

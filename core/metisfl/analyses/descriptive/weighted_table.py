@@ -86,7 +86,7 @@ class WeightedTable(Table):
         if names := list(dict.fromkeys(names)):
             message = (
                 f"some weighted cells of {listed(names)} are hidden: fewer than {self.table.min_count} rows would "
-                "make them up; lower weights.max, or use the estimand Overlap"
+                "dominate them; lower weights.max, or use the estimand Overlap"
             )
             problems.append(Problem(reason=ProblemReason.FEW_ROWS_DOMINATE, message=message, terms=names))
         return result.model_copy(update={"groups": groups, "characteristics": lines, "problems": problems})

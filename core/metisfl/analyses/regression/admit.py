@@ -72,7 +72,7 @@ class Admission(Rules):
             )
             design = self._reviewed(rows, scaling)
             if finding := design_review.of_own_rows(design, min_count, self.model.persons(rows), rows.weights):
-                refuse_small(1, min_count, f"{self._units} that make up {self._combination(finding, scaling)[0]}")
+                refuse_small(1, min_count, f"{self._units} that dominate {self._combination(finding, scaling)[0]}")
 
     def survey(self, rows: Rows, question: Question) -> dict[str, ArrayLike]:
         """The parts of the first sum that count sites."""
@@ -189,7 +189,7 @@ class Admission(Rules):
         if found.of_sites:
             return self.analysis.few_sites(question, "no model was fitted", f"some values of {what}", names)
         message = (
-            f"fewer than {self.min_count} {self._units} make up nearly all of {what}, so no model was fitted: "
+            f"fewer than {self.min_count} {self._units} dominate {what}, so no model was fitted: "
             "it would show their values; merge rare values or cells, correct or transform extreme values, or leave out "
             "a column"
         )

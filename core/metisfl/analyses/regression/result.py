@@ -239,7 +239,7 @@ class Results(Rules):
         sparse = self._entries_of_few_events(coding, totals, entries)
         if not sparse:
             return tests, _not_proportional(tests)
-        cause = f"fewer than {self.min_count} events make up a term, and the test would show when they happened"
+        cause = f"fewer than {self.min_count} events dominate a term, and the test would show when they happened"
         if sparse == entries:
             return [], [_not_tested([], cause)]
         tests = [test for test in tests if test.term not in sparse]

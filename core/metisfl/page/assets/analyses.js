@@ -155,7 +155,7 @@ function regressionView(result, name) {
     ["p", ({ p }) => pText(p)],
   ], terms);
   if (!effectsOf(result).length) return [description, table];
-  const caption = "All terms are in one model. For a number, the estimate is for an increase by 1."
+  const caption = "All terms are in one model. For a numeric column, the estimate is for an increase by 1."
     + (result.forPublication ? " Counts are rounded to multiples of 5, and coefficients to about half their standard error." : "")
     + (terms.some(({ entry, isSpline }) => entry && !isSpline) ? " A term that is part of an interaction has its effect where the other parts are 0 or the reference." : "")
     + (terms.some(({ isSpline }) => isSpline) ? " The coefficients of splines are only in the table." : "");

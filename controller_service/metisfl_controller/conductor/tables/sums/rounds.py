@@ -89,7 +89,7 @@ class SumRounds:
             except ValueError as error:
                 problems = (f"{learner}: {attempt.problems[learner]}" for learner in by_number(attempt.problems))
                 why = "; ".join([str(error), *shortened(problems, 5)])
-                self.log.warning("attempt %d at a sum has failed: %s", number, why)
+                self.log.warning("attempt %d at a query has failed: %s", number, why)
         raise SumError(f"{why} (tried {MAX_ATTEMPTS} times)")
 
     async def wait_for_contributors(self, question: str) -> Set[str]:
@@ -154,7 +154,7 @@ class SumRounds:
                     return present
             elif eligible is not None and now - began > MAX_ATTEMPTS * plan.round_deadline:
                 missing = ", ".join(by_number(eligible - present))
-                raise SumError(f"learners that contributed to an earlier sum have not returned: {missing}")
+                raise SumError(f"learners that answered an earlier query have not returned: {missing}")
             else:
                 enough_at = None
             with suppress(TimeoutError):
