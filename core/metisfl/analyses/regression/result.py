@@ -115,13 +115,14 @@ class Results(Rules):
         unknown, collinear = diagnostics.collinear(self.model, stage, estimates, is_alone=False)
         coding, errors = stage.coding, estimates.errors
         terms = list(coding.terms)
-        for at in np.flatnonzero(coding.dropped):
-            terms[at] = terms[at].model_copy(update={"rows": 0})
         for at in np.flatnonzero(~(unknown | estimates.fit.unbounded | coding.hidden)):
             terms[at] = _estimated(
                 terms[at], float(estimates.beta[at]), float(errors[at]), estimates.freedom, self.model.has_events
             )
         terms, withheld = self._with_counts(terms, stage, totals)
+        # Even if the column's counts are withheld, this zero must explain why the term has no estimate.
+        for at in np.flatnonzero(coding.dropped):
+            terms[at] = terms[at].model_copy(update={"rows": 0})
         return terms, [
             *self._rare(coding),
             *collinear,
