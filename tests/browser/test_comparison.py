@@ -44,7 +44,10 @@ def test_a_report_has_the_terminals_time_the_best_version_and_the_confusion_matr
         update={
             "metrics": [*made.document.metrics, MetricValue(name="f1", value=0.8, version=4, examples=9, pooled=True)],
             "best": BestVersion(version=2, metric="loss", source="Learners", value=0.25),
-            "confusion_matrices": [ConfusionMatrix(version=4, source="Learners", counts=[[5, 1], [0, 3]])],
+            "confusion_matrices": [
+                ConfusionMatrix(version=4, source="Learners", counts=[[5, 1], [0, 3]]),
+                ConfusionMatrix(version=4, source="Evaluators", counts=[[2, 0], [1, 4]], classes=["ant", "<bee>"]),
+            ],
         }
     )
     write_report(made.model_copy(update={"document": document}), tmp_path / "report.html")
@@ -54,3 +57,4 @@ def test_a_report_has_the_terminals_time_the_best_version_and_the_confusion_matr
     assert "f1 0.8 version 4, pooled best loss 0.25 version 2" in figures
     assert "mean over sites" in figures
     assert browser.text("#confusion tbody").split() == ["0", "5", "1", "1", "0", "3"]
+    assert "predicted <bee> ant 2 0 <bee> 1 4" in " ".join(browser.text("#confusion").lower().split())

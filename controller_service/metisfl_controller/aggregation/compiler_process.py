@@ -15,6 +15,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from metisfl.variables import ControllerVariable
+
 LIMIT_SECONDS = 60.0
 """Time limit for one kernel. None takes longer than a few seconds."""
 
@@ -52,3 +54,9 @@ class CompilerProcess:
                 return
             yield len(lines)
         self._process.kill()
+
+
+def cached_kernels() -> int:
+    """The number of compiled functions in Numba's cache. It grows when one is compiled, but not when one is loaded."""
+    folder = os.environ.get(ControllerVariable.KERNEL_CACHE)
+    return len(list(Path(folder).glob("*/*.nbc"))) if folder else 0

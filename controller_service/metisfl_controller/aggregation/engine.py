@@ -21,7 +21,7 @@ from typing import TypeVar
 
 from metisfl.wire.codecs import Encoding
 from metisfl.wire.layout import Buffer
-from metisfl_controller.aggregation.compiler_process import CompilerProcess
+from metisfl_controller.aggregation.compiler_process import CompilerProcess, cached_kernels
 from metisfl_controller.aggregation.kernels import runtime
 from metisfl_controller.aggregation.kernels.flaws import Search
 from metisfl_controller.aggregation.kernels.runtime import Compiling
@@ -73,7 +73,7 @@ class Engine:
         self.seconds = 0.0
         """Time spent on folding and finishing since the round began."""
         self.compiling: Compiling | None = None
-        """Set while kernels are compiled or loaded."""
+        """Set while kernels are compiled, but not while they are only loaded from the cache."""
         self._thread = threading.Thread(target=self._run, name="aggregation", daemon=True)
         self._thread.start()
         self._ready = self._submit(lambda: runtime.configure(threads))
@@ -88,9 +88,11 @@ class Engine:
 
         def compile_all() -> None:
             elsewhere = self._compiler.progress() if self._compiler else ()
+            cached = cached_kernels()
             try:
-                for self.compiling in runtime.compiling(kernels, elsewhere):
-                    pass
+                for progress in runtime.compiling(kernels, elsewhere):
+                    if self._compiler or cached_kernels() > cached:
+                        self.compiling = progress
             finally:
                 self.compiling = None
 

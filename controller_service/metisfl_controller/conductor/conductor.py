@@ -6,6 +6,7 @@ import asyncio
 import gc
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import BinaryIO, assert_never
@@ -64,7 +65,7 @@ from metisfl_controller.rounds.values.tasks import Kind, TaskId, incarnation
 from metisfl_controller.settings import TICK_SECONDS
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdates
-from metisfl_controller.state.records import Outcome
+from metisfl_controller.state.records import Outcome, StateError
 from metisfl_controller.state.registry import Learner, Registry
 from metisfl_controller.tracking.trackers import Trackers
 from metisfl_controller.transfers.downloads import Download, frozen_download
@@ -74,8 +75,8 @@ from metisfl_controller.transfers.uploads import Uploads
 
 CLOSE_SECONDS = 20.0
 
-LOADING_SECONDS = 1.0
-"""Loading kernels from the cache takes less time than this."""
+QUIET_SECONDS = 1.0
+"""A compilation that takes less time than this is not reported."""
 
 
 class Conductor:
@@ -263,6 +264,9 @@ class Conductor:
             await self._versions.resume()
             if self._resumed.summation is not None:
                 await self.summation.resume(self._resumed.summation)
+        elif self.committed.latest is not None:
+            with suppress(StateError, OSError, ValueError):  # After the end, they only label the confusion matrix.
+                await self.committed.restore_input_names()
         if self.given_preparation is not None:
             self._background.start_cancellable(self.given_preparation.read(self._given_model))
         self.delivery.start()
@@ -295,7 +299,7 @@ class Conductor:
     def compiling(self) -> Compiling | None:
         """Progress of compiling kernels; None if none are being compiled, also while they are loaded from the cache."""
         compiling = self._engine.compiling
-        return compiling if compiling and time.monotonic() - compiling.since > LOADING_SECONDS else None
+        return compiling if compiling and time.monotonic() - compiling.since > QUIET_SECONDS else None
 
     async def run(self) -> None:
         """Drive the state machine until cancelled. Raises errors of background tasks, such as a full disk."""

@@ -36,6 +36,7 @@ from metisfl.metrics import calibration, roc
 from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
+from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
@@ -78,7 +79,9 @@ def federation_document(
     # That of the statistics is larger if persons have several rows.
     statistics = conductor.statistics and conductor.statistics.document
     min_count = max(each.min_count if each else 1 for each in (spec.table, statistics))
-    matrices, partial_matrices = _without_small_cells(_confusion_matrices(committed), min_count)
+    matrices, partial_matrices = _without_small_cells(
+        [_with_classes(matrix, committed) for matrix in _confusion_matrices(committed)], min_count
+    )
     return FederationDocument(
         name=conductor.federation.metadata.name,
         uid=conductor.uid,
@@ -377,6 +380,12 @@ def _confusion_matrices(committed: CommittedState) -> list[ConfusionMatrix]:
     ]
 
 
+def _with_classes(matrix: ConfusionMatrix, committed: CommittedState) -> ConfusionMatrix:
+    """A model can have other outputs than its data has classes. The names are then left out."""
+    names = committed.input_names.names(CLASSES)
+    return matrix.model_copy(update={"classes": list(names)}) if len(names) == len(matrix.counts) else matrix
+
+
 def _without_small_cells(
     matrices: list[ConfusionMatrix], min_count: int
 ) -> tuple[list[ConfusionMatrix], list[PartialConfusionMatrix]]:
@@ -385,7 +394,11 @@ def _without_small_cells(
     for matrix in matrices:
         if matrix.error is None and (hidden := hidden_cells(np.array(matrix.counts), min_count)).any():
             counts = np.where(hidden, np.array(None), matrix.counts).tolist()
-            partial.append(PartialConfusionMatrix(version=matrix.version, source=matrix.source, counts=counts))
+            partial.append(
+                PartialConfusionMatrix(
+                    version=matrix.version, source=matrix.source, counts=counts, classes=matrix.classes
+                )
+            )
         else:
             whole.append(matrix)
     return whole, partial

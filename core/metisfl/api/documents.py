@@ -75,6 +75,7 @@ class ConfusionMatrix(_Document):
     version: int
     source: str = Field(description="Learners or Evaluators")
     counts: list[list[int]] = Field(description="A row for each class, and a column for each predicted class")
+    classes: list[str] | None = Field(default=None, exclude_if=_is_unset, description="Names of the classes, if known")
     error: float | None = Field(
         default=None, exclude_if=_is_unset, description="Private metrics: the standard error of each count"
     )
@@ -86,6 +87,7 @@ class PartialConfusionMatrix(_Document):
     version: int
     source: str = Field(description="Learners or Evaluators")
     counts: list[list[int | None]] = Field(description="Null for small counts, and for those that would reveal them")
+    classes: list[str] | None = Field(default=None, exclude_if=_is_unset, description="Names of the classes, if known")
 
 
 class CalibrationBin(_Document):

@@ -141,8 +141,8 @@ def _transport(transport: TransportSpec) -> str:
 
 
 def compiling(progress: KernelProgress) -> str:
-    """Progress of compiling kernels, which happens in the first run on a machine."""
-    return f"compiling kernels (first run only): {progress.ready} of {progress.needed}"
+    """Progress of compiling kernels, which happens in the first run that needs them."""
+    return f"compiling kernels, which later runs reuse: {progress.ready} of {progress.needed}"
 
 
 def printable(text: str) -> str:

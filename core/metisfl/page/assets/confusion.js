@@ -12,14 +12,14 @@ export class ConfusionSection {
     if (shown === this.shown) return;
     this.shown = shown;
     show(find("#confusion"), matrices.length > 0);
-    find("#confusion div").replaceChildren(...matrices.flatMap(({ version, source, counts, error }) => {
+    find("#confusion div").replaceChildren(...matrices.flatMap(({ version, source, counts, classes, error }) => {
       const noise = error ? ` With noise: each count is ± ${Math.round(error)}.` : "";
       const hidden = counts.flat().includes(null) ? " A dash hides a count below minCount, or one that would reveal it." : "";
       const caption = `Version ${version} on the held-out examples of all ${source.toLowerCase()}.${noise}${hidden}`, table = new Table(caption);
       table.update([
-        { title: "class", cell: (actual) => actual },
+        { title: "class", cell: (actual) => classes?.[actual] ?? actual },
         ...counts.map((_, predicted) => ({
-          title: `predicted ${predicted}`,
+          title: `predicted ${classes?.[predicted] ?? predicted}`,
           number: true,
           cell: (actual) => ({ text: counts[actual][predicted] ?? "–", kind: actual === predicted ? "correct" : "" }),
         })),

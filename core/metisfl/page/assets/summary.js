@@ -76,7 +76,7 @@ function showTimes(state) {
 /** What the run does or waits for, in a sentence. */
 function statusText({ federation, learners }) {
   const { compiling, round, reason, message } = federation;
-  if (compiling) return `Compiling kernels (first run only): ${compiling.ready} of ${compiling.needed}`;
+  if (compiling) return `Compiling kernels, which later runs reuse: ${compiling.ready} of ${compiling.needed}`;
   if (!round || message) return message || reason || "";
   const busy = [...learners.values()].filter(({ connected, activity }) => connected && !["Idle", "Left", "Lost"].includes(activity));
   const arrived = `Round ${round.number}: ${round.contributions} of ${plural(round.participants, "update")} arrived`;

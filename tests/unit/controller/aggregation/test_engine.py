@@ -6,6 +6,7 @@ import asyncio
 import threading
 import weakref
 from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -235,3 +236,22 @@ async def test_an_idle_engine_refers_to_nothing_of_model_size(engine: Engine) ->
     held = [weakref.ref(each) for each in (base, content, finished)]
     del base, content, finished, folded
     await until(lambda: not any(each() is not None for each in held), WAIT_SECONDS)
+
+
+@pytest.mark.parametrize("is_cached", [True, False])
+async def test_only_kernels_that_are_not_cached_are_reported_as_compiling(
+    engine: Engine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_cached: bool
+) -> None:
+    monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
+    file, reported = tmp_path / "kernels" / "fold.nbc", []
+    file.parent.mkdir()
+    if is_cached:
+        file.touch()
+
+    class Kernel:
+        def compile(self) -> None:
+            reported.append(engine.compiling is not None)
+            file.touch()
+
+    await engine.compile([Kernel(), Kernel()])
+    assert reported == [False, not is_cached]
