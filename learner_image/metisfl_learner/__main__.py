@@ -15,6 +15,7 @@ from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
 from metisfl_learner.confinement_advice import add_advice, with_advice
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text, unexpected
+from metisfl_learner.process.garbage import skip_collections_at_exit
 from metisfl_learner.process.run import run
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.script.job import ScriptError
@@ -104,4 +105,6 @@ def _write_termination_log(termination_log: Path | None, message: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    status = main()
+    skip_collections_at_exit()
+    sys.exit(status)

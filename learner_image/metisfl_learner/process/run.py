@@ -30,6 +30,7 @@ from metisfl_learner.exits import ExitCode, FatalError, unexpected
 from metisfl_learner.learner import Capability, Learner
 from metisfl_learner.persons import SitePersons
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.process.garbage import rare_collections
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import check_entrypoint, site_gate
 from metisfl_learner.session.hangs import dump_stacks_when_blocked, log_when_slow
@@ -97,7 +98,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             check_entrypoint(gate, settings)
             code = await asyncio.to_thread(_code, settings)
             code_sha256 = await asyncio.to_thread(gate.release_code, settings.entrypoint, code)
-            with log_when_slow(worker, f"importing {settings.entrypoint}", log):
+            with log_when_slow(worker, f"importing {settings.entrypoint}", log), rare_collections():
                 learner_class = await worker.run(lambda: load_class(settings.entrypoint, where))
         except (EntrypointError, PolicyError) as error:
             message = gate.release_error(error, share_text=settings.share_errors)
@@ -220,7 +221,8 @@ def _prepare(
         parameters=settings.parameters,
     )
     try:
-        prepared = prepare(settings.entrypoint, learner_class, context, terms.transport)
+        with rare_collections():
+            prepared = prepare(settings.entrypoint, learner_class, context, terms.transport)
     except StatisticsNeeded:
         _claim_rows(settings, group, None)
         raise

@@ -1,0 +1,26 @@
+"""Shortens a learner's start and exit, of which garbage collections take a third once a framework is imported."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+
+@contextmanager
+def rare_collections() -> Iterator[None]:
+    """For imports, which create many objects and little garbage. Training keeps the usual thresholds."""
+    usual = gc.get_threshold()
+    gc.set_threshold(100_000)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*usual)
+
+
+def skip_collections_at_exit() -> None:
+    """Does nothing if a file is still open, because it may only be completed when its object is collected."""
+    descriptors = Path("/proc/self/fd")
+    if descriptors.is_dir() and not any(each.is_file() for each in descriptors.iterdir() if int(each.name) > 2):
+        gc.freeze()
