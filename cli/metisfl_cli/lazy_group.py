@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pkgutil import resolve_name
 from typing import Any
 
@@ -36,18 +36,25 @@ class LazyGroup(click.Group):
             ) from error
         return command
 
+    def sections(self, context: click.Context) -> Mapping[str, Iterable[str]]:
+        """The headings of the help text, with the names of their commands."""
+        return {"Commands": self.list_commands(context)}
+
     def format_commands(self, context: click.Context, formatter: click.HelpFormatter) -> None:
-        """As in click, but without importing commands of packages that are not installed."""
-        rows = []
-        for name in self.list_commands(context):
+        for heading, names in self.sections(context).items():
+            if rows := list(self._rows(context, names)):
+                with formatter.section(heading):
+                    formatter.write_dl(rows)
+
+    def _rows(self, context: click.Context, names: Iterable[str]) -> Iterator[tuple[str, str]]:
+        """Leaves out the commands of packages that are not installed."""
+        for name in names:
             try:
                 command = self.get_command(context, name)
             except click.ClickException:
                 continue
             if command is not None and not command.hidden:
-                rows.append((name, command.get_short_help_str(60)))
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
+                yield name, command.get_short_help_str(60)
 
     @property
     def _path(self) -> str:

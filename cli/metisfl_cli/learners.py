@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import sys
 import traceback
@@ -88,7 +89,11 @@ def federation_of(entrypoint: str, overrides: Iterable[str] = ()) -> Federation:
 @contextmanager
 def failures_shown() -> Iterator[None]:
     """Convert errors of the learner's code to click.ClickException, and print their traceback, starting with that
-    code."""
+    code. Also print each of the learner's warnings once."""
+    log, handler = logging.getLogger(metisfl_learner.__name__), _EachMessageOnce()
+    log.addHandler(handler)
+    # The user's code may add a handler to the root logger, which would repeat the messages.
+    log.propagate = False
     try:
         yield
     except StatisticsNeeded:
@@ -96,8 +101,27 @@ def failures_shown() -> Iterator[None]:
     except ReportedError as error:
         if isinstance(error.origin, KeyboardInterrupt):
             raise click.Abort from error
+        # The advice belongs at the very end, and not also below the traceback.
+        notes = vars(error.origin).pop("__notes__", ())
         click.echo(_traceback(error.origin), err=True, nl=False)
-        raise click.ClickException(str(error)) from error
+        raise click.ClickException("\n  ".join([str(error), *notes])) from error
+    finally:
+        log.removeHandler(handler)
+        log.propagate = True
+
+
+class _EachMessageOnce(logging.Handler):
+    """A check creates its learner several times, and each instance logs the same warnings."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._shown: set[str] = set()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        line = f"{record.levelname.lower()}: {record.getMessage()}"
+        if line not in self._shown:
+            self._shown.add(line)
+            click.echo(line, err=True)
 
 
 def _traceback(error: BaseException) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import click
@@ -10,43 +11,51 @@ from metisfl import __version__
 from metisfl_cli.lazy_group import LazyGroup
 from metisfl_cli.terminal import replace_unsupported_characters
 
-_COMMANDS = {
-    "bench": "bench",
-    "bundle": "bundle",
-    "check": "check",
-    "compare": "compare",
-    "crd": "crd",
-    "describe": "status",
-    "export": "archives",
-    "install": "install",
-    "join": "join",
-    "key": "key",
-    "ledger": "ledger",
-    "logs": "pods",
-    "model": "model",
-    "new": "new",
-    "offer": "offer",
-    "partitions": "partitions",
-    "restore": "archives",
-    "results": "results",
-    "resume": "pods",
-    "retry": "pods",
-    "run": "run",
-    "simulate": "simulate",
-    "site": "site",
-    "statistics": "statistics",
-    "status": "status",
-    "submit": "submit",
-    "suspend": "pods",
-    "table": "table",
-    "track": "track",
-    "ui": "ui",
-    "validate": "validate",
-    "watch": "watch",
+_SECTIONS = {
+    "Commands for model developers": {
+        "new": "new",
+        "table": "table",
+        "validate": "validate",
+        "check": "check",
+        "partitions": "partitions",
+        "run": "run",
+        "simulate": "simulate",
+        "submit": "submit",
+        "compare": "compare",
+        "track": "track",
+    },
+    "Commands for anyone with a run's folder or a federation in a cluster": {
+        "status": "status",
+        "watch": "watch",
+        "ui": "ui",
+        "describe": "status",
+        "logs": "pods",
+        "suspend": "pods",
+        "resume": "pods",
+        "retry": "pods",
+        "model": "model",
+        "results": "results",
+        "statistics": "statistics",
+        "export": "archives",
+    },
+    "Commands for coordinators of studies": {"offer": "offer", "bundle": "bundle", "key": "key"},
+    "Commands for sites and their data stewards": {"site": "site", "join": "join", "ledger": "ledger"},
+    "Commands for cluster administrators": {
+        "install": "install",
+        "crd": "crd",
+        "restore": "archives",
+        "bench": "bench",
+    },
 }
+"""The sections of --help, with the module of each command."""
+
+_COMMANDS = {name: module for section in _SECTIONS.values() for name, module in section.items()}
 
 
 class _Commands(LazyGroup):
+    def sections(self, context: click.Context) -> Mapping[str, Iterable[str]]:
+        return _SECTIONS
+
     def main(self, *arguments: Any, **options: Any) -> Any:
         replace_unsupported_characters()
         return super().main(*arguments, **options)
@@ -63,8 +72,8 @@ def main() -> None:
 
     \b
     Examples:
-      metisfl validate federation.yaml      check the file
-      metisfl run federation.yaml           train on this machine
+      metisfl new digits && cd digits       start a project
+      metisfl run .                         train on this machine
       metisfl submit .                      train in a cluster
       metisfl watch digits                  follow the progress
       metisfl describe digits               find out why it does not run

@@ -36,6 +36,10 @@ json_option = click.option(
 no_progress_option = click.option("--no-progress", is_flag=True, help="Show only warnings and the result.")
 
 
+class DiskFailed(click.ClickException):
+    exit_code = 3
+
+
 def cluster_options(command: F) -> F:
     """-n and --context, as `namespace` and `kube_context`."""
     context = click.option(

@@ -112,16 +112,25 @@ def explain(error: BaseException) -> str:
 
 def location(frames: Iterable[traceback.FrameSummary]) -> str:
     """The line of the user's code in these frames, such as `mine.py, line 3, in train`; empty if there is none."""
-    packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
-    frames = [frame for frame in frames if not frame.filename.startswith(INTERMEDIARIES)]
-    own = [f for f in frames if not f.filename.startswith(packages) or "examples" in Path(f.filename).parts]
-    outer = [f for f in own if "site-packages" not in f.filename and not f.filename.startswith(_LIBRARIES)]
+    own = _outside_this_project(frames)
     if not own:
         return ""
-    last = (outer or own)[-1]
+    last = (users_frames(own) or own)[-1]
     # The file name of code from notebooks in cloudpickle.
     file = "notebook cell" if last.filename == "<dynamic-code>" else Path(last.filename).name
     return f"{file}, line {last.lineno}, in {last.name}"
+
+
+def users_frames(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
+    """The frames that belong neither to this project nor to an installed library."""
+    own = _outside_this_project(frames)
+    return [f for f in own if "site-packages" not in f.filename and not f.filename.startswith(_LIBRARIES)]
+
+
+def _outside_this_project(frames: Iterable[traceback.FrameSummary]) -> list[traceback.FrameSummary]:
+    packages = tuple(f"{sys.modules[name].__path__[0]}{os.sep}" for name in _PACKAGES if name in sys.modules)
+    frames = [frame for frame in frames if not frame.filename.startswith(INTERMEDIARIES)]
+    return [f for f in frames if not f.filename.startswith(packages) or "examples" in Path(f.filename).parts]
 
 
 def _missing_backend(error: BaseException) -> str:

@@ -160,7 +160,13 @@ class LearnerContext:
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
 
     def table(
-        self, source: Any, *, held_out: float | None = None, fold: tuple[int, int] | None = None, **options: Any
+        self,
+        source: Any,
+        *,
+        held_out: float | None = None,
+        fold: tuple[int, int] | None = None,
+        divide: bool = False,
+        **options: Any,
     ) -> Table:
         """Read the columns of `spec.table` by their names, and prepare them for a model (docs/tables/columns.md).
 
@@ -168,6 +174,8 @@ class LearnerContext:
         `held_out`: the fraction of the rows that become `test`. The default is 0.2. A row stays on its side when
         other rows change. An evaluator with a file of its own gets all rows as `test` (docs/tables/statistics.md).
         `fold`: instead of `held_out`, a pair (k, n) that holds out part k of n, counted from 0.
+        `divide`: all learners read the same table, and each keeps about an equal share of its rows, chosen by
+        `partition`. Equal rows go to the same learner, and so do the rows of one `table.person`.
         `options`: how the file is written, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`. Parameters
         such as `table.decimal` and `table.missing.chol` override them.
 
@@ -188,7 +196,8 @@ class LearnerContext:
         parameters = with_prefix(self.parameters, PREFIX)
         evaluate_on = parameters.pop(EVALUATE_ON, None)
         chosen = FileOptions(**options).overridden_by(parameters)
-        table = self.tables.read(source, Share.of(held_out, fold), chosen, evaluate_on, self.logger, self.warn)
+        part = (self.partition.index, self.partition.count) if divide else None
+        table = self.tables.read(source, Share.of(held_out, fold), chosen, evaluate_on, self.logger, self.warn, part)
         self.person_ids.note_table(table)
         return table
 

@@ -22,6 +22,14 @@ class Parameters(dict[str, str]):
         self.asked.add(name)
         return super().__getitem__(name)
 
+    def __missing__(self, name: str) -> str:
+        error = KeyError(name)
+        error.add_note(
+            f"advice: the parameter {name!r} is not set (this learner has: {', '.join(self.keys()) or 'none'}). Add "
+            f"`parameters: {{{name}: VALUE}}` to spec.learner or to the learner's group; at a site, use -p {name}=VALUE"
+        )
+        raise error
+
     def __contains__(self, name: object) -> bool:
         self.asked.add(str(name))
         return super().__contains__(name)

@@ -8,10 +8,11 @@ from pathlib import Path
 import click
 
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 
 @click.command(short_help="Save a federation to an archive.")
-@click.argument("name")
+@target_argument
 @click.option(
     "-o",
     "--output",
@@ -21,7 +22,7 @@ from metisfl_cli.options import cluster_options, connected_cluster
 )
 @cluster_options
 def export(name: str, output: Path | None, namespace: str | None, kube_context: str | None) -> None:
-    """Save Federation NAME to an archive, from which a federation can continue later.
+    """Save the run in FOLDER, or Federation NAME, to an archive, from which a federation can continue later.
 
     The archive contains the stored models, the history, and which learner uses which partition of the data. It contains
     no keys and no learner's updates; see docs/privacy/security.md for details. The federation can continue training
@@ -37,18 +38,29 @@ def export(name: str, output: Path | None, namespace: str | None, kube_context: 
     from metisfl.archive import ArchiveError
     from metisfl.display.formatting import size
 
+    run = local_run(name, namespace, kube_context)
+    name = run.identity.federation if run else name
     target = output or Path(f"{name}.tar")
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.cluster.controller import fetch_archive
-        from metisfl_driver.cluster.federations import encrypts_models
+    try:
+        if run:
+            from metisfl_cli.run_folders.files import save_archive
 
-        encrypted = encrypts_models(cluster, name)
-        try:
-            manifest, sha256 = fetch_archive(cluster, name, target)
-        except ArchiveError as error:
-            raise click.ClickException(f"the archive arrived damaged: {error}; try again") from error
-        except OSError as error:
-            raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
+            encrypted = run.federation.spec.scheme.facts.encrypted
+            manifest, sha256 = save_archive(run, target)
+        else:
+            with connected_cluster(kube_context, namespace) as cluster:
+                from metisfl_driver.cluster.controller import fetch_archive
+                from metisfl_driver.cluster.federations import encrypts_models
+
+                encrypted = encrypts_models(cluster, name)
+                manifest, sha256 = fetch_archive(cluster, name, target)
+    except ArchiveError as error:
+        problem = (
+            f"the state in {run} is damaged: {error}" if run else f"the archive arrived damaged: {error}; try again"
+        )
+        raise click.ClickException(problem) from error
+    except OSError as error:
+        raise click.ClickException(f"{target} cannot be written: {error.strerror or error}") from error
     click.echo(f"{target}: {manifest.content} of {name}, {size(target.stat().st_size)}, sha256 {sha256}")
     if encrypted:
         click.echo("its models are encrypted, and it does not contain the model key: keep that, too", err=True)

@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 if TYPE_CHECKING:
+    from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.bundle import Bundle
 
 
 @click.command(short_help="Write the bundle with which a site joins.")
-@click.argument("name")
+@target_argument
 @cluster_options
 @click.option("--group", metavar="GROUP", help="External learner group of the site.  [default: the only one]")
 @click.option("--endpoint", metavar="HOST:PORT", help="Address that the site connects to.  [default: status.endpoint]")
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
 def bundle(
     name: str, namespace: str | None, kube_context: str | None, group: str | None, endpoint: str | None, output: Path
 ) -> None:
-    """Write the bundle with which a site joins Federation NAME from outside of the cluster.
+    """Write the bundle with which a site joins Federation NAME from outside of the cluster, or the run in FOLDER.
 
     The bundle contains the controller's address, the federation's root certificate, and a certificate and key with
     which learners of one group enrol, at most maxLearners of them. Send it over a confidential channel.
@@ -42,19 +44,23 @@ def bundle(
       metisfl bundle digits --group hospital-b -o bundle.yaml
       metisfl bundle digits --group hospital-b --endpoint fl.example.org:443
     """
-    with connected_cluster(kube_context, namespace) as cluster:
-        from pydantic import ValidationError
+    from metisfl_driver.bundle import bundle_yaml, write_bundle
 
-        from metisfl_driver.bundle import bundle_yaml, write_bundle
-        from metisfl_driver.cluster.bundles import bundle_of
-        from metisfl_driver.cluster.federations import encrypts_models
+    if run := local_run(name, namespace, kube_context):
+        made, encrypted = _of_run(run, group, endpoint), run.federation.spec.scheme.facts.encrypted
+    else:
+        with connected_cluster(kube_context, namespace) as cluster:
+            from pydantic import ValidationError
 
-        encrypted = encrypts_models(cluster, name)
-        try:
-            made = bundle_of(cluster, name, group, endpoint)
-        except ValidationError as error:
-            told = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in error.errors())
-            raise click.UsageError(f"the bundle cannot be created: {told}") from error
+            from metisfl_driver.cluster.bundles import bundle_of
+            from metisfl_driver.cluster.federations import encrypts_models
+
+            encrypted = encrypts_models(cluster, name)
+            try:
+                made = bundle_of(cluster, name, group, endpoint)
+            except ValidationError as error:
+                told = "; ".join(f"{'.'.join(map(str, e['loc']))}: {e['msg']}" for e in error.errors())
+                raise click.UsageError(f"the bundle cannot be created: {told}") from error
     if str(output) == "-":
         click.echo(bundle_yaml(made), nl=False)
         return
@@ -63,6 +69,21 @@ def bundle(
     except OSError as error:
         raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(_summary(made, output, encrypted))
+
+
+def _of_run(run: LocalRun, group: str | None, endpoint: str | None) -> Bundle:
+    from metisfl_driver.bundle import BundleError, read_bundle
+
+    if endpoint:
+        raise click.UsageError("the address of a local run is set with `metisfl run --endpoint`")
+    groups = [each.name for each in run.federation.spec.learner_groups if each.external]
+    chosen = [name for name in groups if group in (None, name)]
+    if len(chosen) != 1:
+        raise click.UsageError(f"choose an external group with --group; the run has: {', '.join(groups) or 'none'}")
+    try:
+        return read_bundle(run.folder.bundle(chosen[0]))
+    except (BundleError, OSError) as error:
+        raise click.ClickException(f"the run has no usable bundle of {chosen[0]}: {error}") from error
 
 
 def _summary(made: Bundle, output: Path, encrypted: bool) -> str:

@@ -11,6 +11,7 @@ import click
 from metisfl_cli.commands.key import key_option, read_key
 from metisfl_cli.lazy_group import LazyGroup
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 if TYPE_CHECKING:
     from metisfl.api.client import Version
@@ -35,7 +36,7 @@ def model() -> None:
 
 
 @model.command("get", short_help="Download a federation's model.")
-@click.argument("name")
+@target_argument
 @click.option(
     "-o",
     "--output",
@@ -62,13 +63,14 @@ def get(
     model_version: Version | None,
     key_file: Path | None,
 ) -> None:
-    """Download the model of Federation NAME as a safetensors file.
+    """Save the model of the run in FOLDER, or of Federation NAME, as a safetensors file.
 
     The download goes through the Kubernetes API server, so you need no other access to the cluster. You need permission
     to get Federations, Secrets and services/proxy.
 
     \b
     Examples:
+      metisfl model get ./trained
       metisfl model get digits
       metisfl model get digits -n hospital -o digits.safetensors --version 7
       metisfl model get digits -o best.safetensors --version best
@@ -80,16 +82,21 @@ def get(
     from metisfl.host.downloads import DownloadError
 
     key = None if key_file is None else _key_for(output, key_file)
-    with connected_cluster(kube_context, namespace) as cluster:
-        from metisfl_driver.cluster.controller import fetch_model
+    try:
+        if run := local_run(name, namespace, kube_context):
+            from metisfl_cli.run_folders.files import save_model
 
-        try:
-            version = fetch_model(cluster, name, model_version, output, key)
-            count, encrypted = output.stat().st_size, is_encrypted(output)
-        except (DownloadError, EncryptionError) as error:
-            raise click.ClickException(str(error)) from error
-        except OSError as error:
-            raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
+            version: int | None = save_model(run, model_version, output, key)
+        else:
+            with connected_cluster(kube_context, namespace) as cluster:
+                from metisfl_driver.cluster.controller import fetch_model
+
+                version = fetch_model(cluster, name, model_version, output, key)
+        count, encrypted = output.stat().st_size, is_encrypted(output)
+    except (DownloadError, EncryptionError) as error:
+        raise click.ClickException(str(error)) from error
+    except OSError as error:
+        raise click.ClickException(f"{output} cannot be written: {error.strerror or error}") from error
     click.echo(f"{output}: {size(count)}")
     if encrypted:
         command = shlex.join(["metisfl", "model", "decrypt", str(output), "--key", "FILE"])

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import click
 
-from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.options import cluster_options, connected_cluster, overrides_option
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 
-@click.command(short_help="Print the log of a controller or learner in a cluster.")
-@click.argument("name")
+@click.command(short_help="Print the log of a controller or learner.")
+@target_argument
 @cluster_options
 @click.option(
     "--learner",
@@ -32,17 +33,25 @@ def logs(
     previous: bool,
     raw: bool,
 ) -> None:
-    """Print the log of the controller of Federation NAME, or of one of its learners.
+    """Print the log of the controller or of one learner, for the run in FOLDER or for Federation NAME.
 
-    After the end, and while the federation is suspended, it prints the last 200 lines that the learner wrote.
+    A learner's log includes what its code prints. In a cluster, only its last 200 lines are kept after the end, and
+    while the federation is suspended. In a folder, each log includes all earlier starts of its process.
 
     \b
     Examples:
+      metisfl logs ./trained --learner site-0
       metisfl logs digits -f
       metisfl logs digits --learner silo-a-0 --previous
     """
     if learner and controller:
         raise click.UsageError("choose one of --learner and --controller")
+    if run := local_run(name, namespace, kube_context):
+        from metisfl_cli.run_folders import logs as local
+
+        for text in local.read_log(run, learner, follow, tail):
+            click.echo(text, nl=False)
+        return
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import federation
         from metisfl_driver.cluster.logs import located, read_log, readable
@@ -52,47 +61,69 @@ def logs(
             click.echo(line if raw else readable(line))
 
 
-@click.command(short_help="Pause a federation in a cluster.")
-@click.argument("name")
+@click.command(short_help="Pause a federation.")
+@target_argument
 @cluster_options
 def suspend(name: str, namespace: str | None, kube_context: str | None) -> None:
     """Stop all pods of Federation NAME and keep its volume.
 
-    To continue at the same round, run `metisfl resume`.
+    The run in FOLDER finishes its round and then waits. To continue at the same round, run `metisfl resume`.
 
     \b
     Example:
       metisfl suspend digits
     """
+    if run := local_run(name, namespace, kube_context):
+        with run.controller() as controller:
+            controller.pause(True)
+        click.echo(f"{run}: pauses after the current round")
+        return
     _set(name, namespace, kube_context, suspended=True)
 
 
-@click.command(short_help="Continue a suspended federation.")
-@click.argument("name")
+@click.command(short_help="Continue an interrupted run or a suspended federation.")
+@target_argument
 @cluster_options
-def resume(name: str, namespace: str | None, kube_context: str | None) -> None:
-    """Continue Federation NAME after `metisfl suspend`.
+@overrides_option
+def resume(name: str, namespace: str | None, kube_context: str | None, overrides: tuple[str, ...]) -> None:
+    """Continue the run in FOLDER, or continue Federation NAME after `metisfl suspend`.
+
+    A run continues with your current code and with the settings that it has stored, including earlier --set options.
+    The exit status is that of `metisfl run`.
 
     \b
-    Example:
+    Examples:
+      metisfl resume ./trained
+      metisfl resume ./trained --set termination.maxRounds=30
       metisfl resume digits
     """
+    if run := local_run(name, namespace, kube_context):
+        from metisfl_cli.run_folders.resuming import resume_run
+
+        click.get_current_context().exit(resume_run(run, overrides))
+    if overrides:
+        raise click.UsageError("--set is for the folder of a run; in a cluster, use `metisfl submit --set`")
     _set(name, namespace, kube_context, suspended=False)
 
 
-@click.command(short_help="Continue a federation in a cluster that has failed.")
-@click.argument("name")
+@click.command(short_help="Continue a federation that has failed.")
+@target_argument
 @cluster_options
 def retry(name: str, namespace: str | None, kube_context: str | None) -> None:
     """Continue Federation NAME from its last version, after it has failed.
 
     Fix the cause first, for example by editing the Federation or by submitting corrected code. All pods start again.
-    To continue a complete federation, raise its termination.maxRounds instead.
+    To continue a complete federation, raise its termination.maxRounds instead. For the run in FOLDER, this is the same
+    as `metisfl resume`.
 
     \b
     Example:
       metisfl retry digits
     """
+    if run := local_run(name, namespace, kube_context):
+        from metisfl_cli.run_folders.resuming import resume_run
+
+        click.get_current_context().exit(resume_run(run))
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import retry as request_retry
 

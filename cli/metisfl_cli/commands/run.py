@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl_cli.commands.key import key_option
-from metisfl_cli.options import json_option, no_progress_option, output_option, overrides_option
+from metisfl_cli.options import DiskFailed, json_option, no_progress_option, output_option, overrides_option
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -84,9 +84,9 @@ def run(
 ) -> None:
     """Run the Federation in FILE on this machine. The controller and every learner run as processes.
 
-    Learners can also import Python code from the folder that contains FILE. Fields that describe pods, such as images
-    and volumes, are ignored, except for the values in a group's env. To stop the run, press Ctrl-C. To continue it
-    later, use --resume.
+    FILE can also be a folder with federation.yaml. Learners import Python code from the folder of that file, and what
+    they print goes to their logs. Fields that describe pods, such as images and volumes, are ignored, except for the
+    values in a group's env. To stop the run, press Ctrl-C. To continue it later, use `metisfl resume`.
 
     For external learner groups, this command does not start learners. Instead, it writes a bundle for each of these
     groups to the output folder and prints the `metisfl join` command for it.
@@ -101,7 +101,7 @@ def run(
 
     \b
     Examples:
-      metisfl run federation.yaml
+      metisfl run .
       metisfl run federation.yaml --set termination.maxRounds=3 --set training.learningRate=0.1
       metisfl run federation.yaml --output out --json | tail -1 | jq .metrics
       metisfl run federation.yaml --output out --resume
@@ -137,7 +137,7 @@ def run(
         for problem in definition.objections:
             click.echo(f"{file}: warning, this does not work as intended in a cluster: {problem}", err=True)
         named = definition.as_mock(Path.cwd()) if mock else definition
-        folder = RunFolder((output or named.new_output()).absolute(), given=file)
+        folder = RunFolder((output or named.new_output()).absolute(), given=definition.file)
         resume_command = _resume_command(file, overrides, folder, key_file) + (" --mock" if mock else "")
         if mock:
             definition = definition.as_mock(folder.root)
@@ -201,10 +201,6 @@ def _without_collections() -> Iterator[None]:
         gc.enable()
 
 
-class DiskFailed(click.ClickException):
-    exit_code = 3
-
-
 def _resume_command(file: Path, overrides: tuple[str, ...], folder: RunFolder, key_file: Path | None) -> str:
     from metisfl_driver.local.results.outcome import shown_path
 
@@ -214,7 +210,10 @@ def _resume_command(file: Path, overrides: tuple[str, ...], folder: RunFolder, k
 
 
 def _print_result(console: Console, folder: RunFolder, outcome: Outcome, resume_command: str) -> None:
-    from metisfl_driver.local.results.outcome import result_lines
+    from metisfl_driver.local.results.outcome import folder_argument, result_lines
 
+    # After a failure, the user may edit the Federation file, which `metisfl resume` would not read.
+    if outcome.interrupted:
+        resume_command = shlex.join(["metisfl", "resume", folder_argument(folder.root)])
     for line in result_lines(outcome, folder, resume_command):
         console.print(line, highlight=False, markup=False, soft_wrap=True)

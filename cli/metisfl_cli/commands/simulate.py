@@ -9,9 +9,8 @@ from pathlib import Path
 import click
 
 from metisfl.host.extras import LOCAL
-from metisfl_cli.commands.run import DiskFailed
 from metisfl_cli.extras import require
-from metisfl_cli.options import json_option, no_progress_option, output_option, overrides_option
+from metisfl_cli.options import DiskFailed, json_option, no_progress_option, output_option, overrides_option
 
 
 @click.command(short_help="Simulate a federation with up to millions of clients.")
@@ -95,7 +94,7 @@ def simulate(
     try:
         definition = Definition.read(file, overrides)
         scenario = scenario_of(definition, population, training=not no_training)
-        folder = RunFolder((output or definition.new_output()).absolute(), given=file)
+        folder = RunFolder((output or definition.new_output()).absolute(), given=definition.file)
         ended = launch(definition, scenario, folder, progress, resume=resume, workers=workers, ray=ray)
     except (DefinitionError, InputError, RunFolderError) as error:
         raise click.UsageError(str(error)) from error

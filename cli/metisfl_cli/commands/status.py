@@ -1,4 +1,4 @@
-"""`metisfl status` and `metisfl describe`: the state of federations in a cluster, and why one does not run."""
+"""`metisfl status` and `metisfl describe`: the state of federations, and why one does not run."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 if TYPE_CHECKING:
+    from metisfl_cli.run_folders.local_run import LocalRun
     from metisfl_driver.cluster.access import Cluster
     from metisfl_driver.cluster.diagnosis import Findings
 
 T = TypeVar("T")
 
 
-@click.command(short_help="Show the status of federations in a cluster.")
-@click.argument("name", required=False)
+@click.command(short_help="Show the status of federations.")
+@click.argument("name", metavar="[FOLDER|NAME]", required=False)
 @cluster_options
 @click.option("-A", "--all-namespaces", "everywhere", is_flag=True, help="List Federations in all namespaces.")
 @click.option("as_json", "--json", is_flag=True, help="Print the Federation objects as JSON.")
@@ -26,11 +28,12 @@ T = TypeVar("T")
 def status(
     name: str | None, namespace: str | None, kube_context: str | None, everywhere: bool, as_json: bool, sites: bool
 ) -> None:
-    """List the federations in a namespace, or show details of Federation NAME.
+    """List the federations in a namespace, or show details of Federation NAME or of the run in FOLDER.
 
     \b
     Examples:
       metisfl status
+      metisfl status ./trained
       metisfl status digits -n lab
       metisfl status digits --sites
     """
@@ -38,6 +41,9 @@ def status(
         raise click.UsageError("--sites needs the NAME of a Federation")
     if name and everywhere:
         raise click.UsageError("NAME cannot be combined with --all-namespaces: use -n to select its namespace")
+    if name and (run := local_run(name, namespace, kube_context)):
+        click.echo("\n".join(_of_run(run, as_json, sites)))
+        return
     from datetime import UTC, datetime
 
     with connected_cluster(kube_context, namespace) as cluster:
@@ -57,6 +63,18 @@ def status(
     click.echo("\n".join(lines))
 
 
+def _of_run(run: LocalRun, as_json: bool, sites: bool) -> list[str]:
+    from metisfl_cli.run_folders.status import details, site_evaluations, status_of
+    from metisfl_driver.cluster.sites import site_results
+
+    if not sites:
+        return [json.dumps(status_of(run).as_json())] if as_json else details(run, status_of(run))
+    document, found = site_evaluations(run)
+    if as_json:
+        return [json.dumps([evaluation.model_dump(mode="json", by_alias=True) for evaluation in found])]
+    return site_results(document, found)
+
+
 def _sites(cluster: Cluster, name: str, as_json: bool) -> list[str]:
     from metisfl.api.changes import evaluated_version
     from metisfl_driver.cluster.controller import evaluations, progress
@@ -71,19 +89,24 @@ def _sites(cluster: Cluster, name: str, as_json: bool) -> list[str]:
     return [*site_results(document, found), *site_states(document)]
 
 
-@click.command(short_help="Explain why a federation in a cluster does not run.")
-@click.argument("name")
+@click.command(short_help="Explain why a federation does not run.")
+@target_argument
 @cluster_options
 def describe(name: str, namespace: str | None, kube_context: str | None) -> None:
     """Explain why Federation NAME does not run, and what to do about it.
 
     This command reads the Federation's conditions, pods and events, and the status that its controller reports. It
-    skips what you have no permission to read, and says so.
+    skips what you have no permission to read, and says so. For the run in FOLDER, it reads the status and the logs.
 
     \b
     Example:
       metisfl describe digits
     """
+    if run := local_run(name, namespace, kube_context):
+        from metisfl_cli.run_folders import status as local
+
+        click.echo("\n".join(local.diagnosis(run)))
+        return
     from datetime import UTC, datetime
 
     with connected_cluster(kube_context, namespace) as cluster:

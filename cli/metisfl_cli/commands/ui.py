@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
+
+if TYPE_CHECKING:
+    from metisfl_cli.run_folders.local_run import LocalRun
 
 
-@click.command(short_help="Show the web page of a federation in a cluster.")
-@click.argument("name")
+@click.command(short_help="Show the web page of a federation.")
+@target_argument
 @cluster_options
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Local port.  [default: any free port]")
 @click.option("opens", "--open", is_flag=True, help="Open the page in a browser.")
@@ -16,11 +22,15 @@ def ui(name: str, namespace: str | None, kube_context: str | None, port: int, op
     """Serve the web page of Federation NAME on this machine until Ctrl-C.
 
     The page shows the federation live, and can suspend and resume it. It uses your own permissions in the cluster.
+    For the run in FOLDER, this command prints the address of its live page, or else of its report.
 
     \b
     Example:
       metisfl ui digits --open
     """
+    if run := local_run(name, namespace, kube_context):
+        _show_page_of(run, opens)
+        return
     with connected_cluster(kube_context, namespace) as cluster:
         from metisfl_driver.cluster.federations import federation
         from metisfl_driver.cluster.page_server import PageServer
@@ -39,3 +49,17 @@ def ui(name: str, namespace: str | None, kube_context: str | None, port: int, op
                 server.serve_forever()
             except KeyboardInterrupt:
                 click.echo()
+
+
+def _show_page_of(run: LocalRun, opens: bool) -> None:
+    from metisfl.api.access import page_address
+    from metisfl.api.client import read_token
+    from metisfl_driver.local.browser import open_page
+
+    if run.folder.summary.exists() and not run.is_running:
+        page = run.folder.report.as_uri()
+    else:
+        page = page_address(run.address, read_token(run.folder.token))
+    click.echo(f"web page: {page}")
+    if opens and (problem := open_page(page)):
+        click.echo(f"the web page was not opened: {problem}", err=True)

@@ -15,7 +15,8 @@ _INVALID, _UNREADABLE = 1, 2
 def validate(context: click.Context, files: tuple[Path, ...]) -> None:
     """Check Federation files before they are run or applied.
 
-    Prints one line for each problem, with the field, its value and what is allowed.
+    Prints one line for each problem, with the field, its value and what is allowed. Notes name the values that need
+    quotes if you apply the file with kubectl. FILE can also be a folder with federation.yaml.
 
     \b
     Exit status:
@@ -34,9 +35,12 @@ def validate(context: click.Context, files: tuple[Path, ...]) -> None:
 def _validate(path: Path) -> int:
     from metisfl.display.formatting import shape
     from metisfl.spec import FederationFile, SpecError
+    from metisfl.spec.loading import federation_file
 
     try:
-        federation = FederationFile.read(path).checked()
+        path = federation_file(path)
+        file = FederationFile.read(path)
+        federation = file.checked()
     except SpecError as error:
         for problem in error.problems:
             click.echo(f"{path}: {problem}")
@@ -45,4 +49,6 @@ def _validate(path: Path) -> int:
         click.echo(f"{path}: cannot be read: {error.strerror or error}", err=True)
         return _UNREADABLE
     click.echo(f"{path}: valid (Federation {federation.metadata.name}: {shape(federation)})")
+    for problem in file.kubectl_problems():
+        click.echo(f"{path}: note, only for kubectl: {problem}")
     return 0

@@ -7,17 +7,18 @@ from typing import TYPE_CHECKING
 import click
 
 from metisfl_cli.options import cluster_options, connected_cluster
+from metisfl_cli.run_folders.choice import local_run, target_argument
 
 if TYPE_CHECKING:
     from metisfl_driver.cluster.access import Cluster
 
 
-@click.command(short_help="Follow a federation in a cluster until it ends.")
-@click.argument("name")
+@click.command(short_help="Follow a federation until it ends.")
+@target_argument
 @cluster_options
 @click.pass_context
 def watch(context: click.Context, name: str, namespace: str | None, kube_context: str | None) -> None:
-    """Show the progress of Federation NAME until it ends.
+    """Show the progress of the run in FOLDER, or of Federation NAME, until it ends.
 
     On a terminal the display is updated in place; in a pipe or a file, each change is a new line. Ctrl-C stops this
     command, not the federation.
@@ -32,6 +33,13 @@ def watch(context: click.Context, name: str, namespace: str | None, kube_context
     Example:
       metisfl watch digits
     """
+    if run := local_run(name, namespace, kube_context):
+        from metisfl_cli.run_folders import status as local
+
+        try:
+            context.exit(local.follow(run))
+        except KeyboardInterrupt:
+            context.exit(130)
     with connected_cluster(kube_context, namespace) as cluster:
         context.exit(follow(cluster, name))
 

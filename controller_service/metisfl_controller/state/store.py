@@ -548,6 +548,16 @@ class Store:
         return row
 
 
+def is_in_use(directory: Path) -> bool:
+    """Whether a controller is running on this state directory."""
+    try:
+        with (directory / "lock").open("rb") as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
 def _lock(path: Path) -> int:
     """Lock the file until this process ends. Raises StateError if another controller has the lock."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)

@@ -95,6 +95,12 @@ class ControllerClient(Generic[R]):
     def open_archive(self) -> R:
         return self._open(Request("GET", "/v1/archive"))
 
+    # ---- for local runs
+
+    def pause(self, paused: bool) -> None:
+        """Begin no further round, or continue after that."""
+        self._send(Request("POST", "/v1/pause" if paused else "/v1/resume"))
+
     # ---- for the operator
 
     def announce(self, instances: Mapping[str, str]) -> None:

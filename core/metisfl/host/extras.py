@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 from importlib.util import find_spec
 
 from metisfl.host.windows import NEEDS_UNIX, on_windows
+
+_PROJECT = "metisfl-operator"
 
 LOCAL = ("fastapi", "uvicorn", "numba", "prometheus_client", "threadpoolctl")
 """Modules that a controller and learners on this machine need."""
@@ -30,4 +34,19 @@ def lacking(extra: str, *modules: str) -> str | None:
 
 def how_to_install(extra: str) -> str:
     """Advice for a message. It names a path: the project is not on PyPI, where its name could be anyone's package."""
+    if url := _installed_from():
+        return f"run `pip install {shlex.quote(f'{_PROJECT}[{extra}] @ {url}')}`"
     return f"run `pip install '.[{extra}]'` in the project's checkout, or with a release's wheel instead of the dot"
+
+
+def _installed_from() -> str:
+    """The URL of the wheel or the git commit that the installer has recorded (PEP 610); empty for a checkout."""
+    from importlib.metadata import PackageNotFoundError, distribution
+
+    try:
+        origin = json.loads(distribution(_PROJECT).read_text("direct_url.json") or "{}")
+    except PackageNotFoundError:
+        return ""
+    if repository := origin.get("vcs_info"):
+        return f"{repository['vcs']}+{origin['url']}@{repository['commit_id']}"
+    return str(origin["url"]) if "archive_info" in origin else ""

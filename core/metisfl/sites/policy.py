@@ -5,13 +5,12 @@ The site writes it, and it is never sent. `metisfl_learner.privacy.rules` enforc
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
-from pydantic import AfterValidator, Field, ValidationError
+from pydantic import AfterValidator, Field
 
 from metisfl.sites.study_terms import StudyTerms
 from metisfl.spec.analyses import AnalysisType
@@ -26,8 +25,9 @@ from metisfl.spec.fields import (
     SpecModel,
 )
 from metisfl.spec.privacy import MAX_LEARNERS, MetricsMode
-from metisfl.spec.problems import SpecError, path_text, problems_of
+from metisfl.spec.problems import SpecError, path_text
 from metisfl.spec.reading.documents import misread_keys, plain, read_documents
+from metisfl.spec.reading.validation import validate
 from metisfl.spec.table import Text, comparable
 
 KIND = "SitePolicy"
@@ -216,10 +216,7 @@ def read_object(path: Path, model: type[_Object], kind: str, what: str) -> _Obje
     document = plain(documents[0])
     if problems := [*misread_keys(documents[0]), *_empty_fields(document)]:
         raise SpecError(problems)
-    try:
-        return model.model_validate_json(json.dumps(document), strict=True, by_alias=True, by_name=False)
-    except ValidationError as error:
-        raise SpecError(problems_of(error, model, documents[0])) from error
+    return validate(model, documents[0], needs_quotes=False)
 
 
 def _empty_fields(mapping: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[str]:

@@ -24,6 +24,14 @@ BELOW_HALF_PATTERN = (
     r"^(0(\.[0-4][0-9]{0,11})?|[0-4](\.[0-9]{1,12})?[eE]-0?1|[0-9](\.[0-9]{1,12})?[eE]-(0?[2-9]|1[0-2]))$"
 )
 BELOW_ONE_PATTERN = rf"^(0(\.[0-9]{{1,12}})?|[0-9]{_SMALL})$"
+DECIMAL_PATTERNS = (
+    DECIMAL_PATTERN,
+    SIGNED_DECIMAL_PATTERN,
+    FRACTION_PATTERN,
+    POSITIVE_DECIMAL_PATTERN,
+    BELOW_HALF_PATTERN,
+    BELOW_ONE_PATTERN,
+)
 NAME_PATTERN = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
 LABEL_VALUE_PATTERN = r"^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$"
 # Of labels and annotations: a name of at most 63 characters, perhaps after a domain and a slash.

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from pydantic import ValidationError
-
 from metisfl.entrypoints import suggest_entrypoint
 from metisfl.spec.constraints import cluster_problems
 from metisfl.spec.federation import KIND, Federation, FederationSpec
 from metisfl.spec.overrides import apply_override
-from metisfl.spec.problems import SpecError, closest, problems_of, shown
-from metisfl.spec.reading.documents import misread_keys, parse_documents, plain, read_yaml
+from metisfl.spec.problems import SpecError, closest, shown
+from metisfl.spec.reading.documents import misread_keys, parse_documents, read_yaml
+from metisfl.spec.reading.validation import validate
 from metisfl.spec.reading.yaml_types import KubectlLoader, Loader
 
-__all__ = ["FederationFile", "SpecError", "load_federation", "load_source", "parse_federation"]
+__all__ = ["FederationFile", "SpecError", "federation_file", "load_federation", "load_source", "parse_federation"]
 
 
 def load_federation(path: Path, overrides: Iterable[str] = ()) -> Federation:
@@ -40,10 +38,17 @@ def parse_federation(document: Mapping[str, Any]) -> Federation:
     Types and keys are checked as strictly as by the API server: strings are not numbers, numbers are not strings, and
     keys are in camelCase.
     """
-    try:
-        return Federation.model_validate_json(json.dumps(plain(document)), strict=True, by_alias=True, by_name=False)
-    except ValidationError as error:
-        raise SpecError(problems_of(error, Federation, document)) from error
+    return validate(Federation, document, needs_quotes=True)
+
+
+def federation_file(path: Path) -> Path:
+    """The Federation file of a project's folder, or `path` itself if it is not a folder. Raises OSError."""
+    if not path.is_dir():
+        return path
+    for name in ("federation.yaml", "federation.yml"):
+        if (path / name).is_file():
+            return path / name
+    raise FileNotFoundError("it has no federation.yaml; name the Federation file, or write one with `metisfl new`")
 
 
 @dataclass(frozen=True)
@@ -58,32 +63,32 @@ class FederationFile:
         return cls(read_yaml(path))
 
     def federation(self, overrides: Iterable[str] = ()) -> Federation:
-        """With `path=value` overrides applied. Raises SpecError."""
-        return parse_federation(self._document(overrides, Loader))
+        """With `path=value` overrides applied. Numbers need no quotes. Raises SpecError."""
+        return validate(Federation, self._document(overrides, Loader), needs_quotes=False)
 
     def checked(self) -> Federation:
-        """Like `federation`, but objections are also raised as SpecError."""
-        try:
-            federation = self.federation()
-        except SpecError as error:
-            raise SpecError(dict.fromkeys([*error.problems, *self.objections()])) from error
-        if objections := self.objections():
-            raise SpecError(objections)
-        return federation
-
-    def objections(self, overrides: Iterable[str] = ()) -> tuple[str, ...]:
-        """Problems that the file would have in a cluster, although it can be run on this machine."""
-        try:
-            document = self._document(overrides, KubectlLoader)
-            federation = parse_federation(document)
-        except SpecError as error:
-            return error.problems
-        problems = [*misread_keys(document), *cluster_problems(federation)]
+        """Like `federation`, but also raises SpecError for what only works on one machine."""
+        federation = self.federation()
+        problems = [*self.misread_keys(), *cluster_problems(federation)]
         entrypoint = federation.spec.learner.entrypoint
         if meant := suggest_entrypoint(entrypoint):
             # The schema accepts it, because `learner.py` could be a module `py` in a package `learner`.
             problems.append(f"spec.learner.entrypoint: {shown(entrypoint)} names a file; did you mean '{meant}'?")
-        return tuple(problems)
+        if problems:
+            raise SpecError(problems)
+        return federation
+
+    def misread_keys(self) -> tuple[str, ...]:
+        """One problem for each key that kubectl silently changes, such as `no`. Raises SpecError."""
+        return tuple(misread_keys(self._document((), KubectlLoader)))
+
+    def kubectl_problems(self) -> tuple[str, ...]:
+        """The values that `kubectl apply` would refuse, such as numbers without quotes."""
+        try:
+            parse_federation(self._document((), KubectlLoader))
+        except SpecError as error:
+            return error.problems
+        return ()
 
     def source(self, config_map: str) -> dict[str, str]:
         """The files in the ConfigMap of this name, by file name; empty if there is no such ConfigMap.

@@ -133,7 +133,19 @@ def _known_fields(location: tuple[int | str, ...], root: type[Any]) -> str:
     model = model_at(root, location[:-1])
     known = keys_of(model) if model else []
     meant = closest(str(location[-1]), known)
-    return f"did you mean '{meant}'?" if meant else f"allowed here: {', '.join(known)}"
+    advice = f"did you mean '{meant}'?" if meant else f"allowed here: {', '.join(known)}"
+    if parents := _other_parents(location, root, known):
+        return f"check its indentation, because it is a field of {' and of '.join(parents)}; {advice}"
+    return advice
+
+
+def _other_parents(location: tuple[int | str, ...], root: type[Any], siblings: Iterable[str]) -> list[str]:
+    """The objects that would accept an unknown field if it were indented more or less."""
+    *parent, key = location
+    outer = [parent[:length] for length in range(len(parent))]
+    inner = [[*parent, sibling, *index] for sibling in siblings for index in ((), (0,))]
+    found = (path for path in (*outer, *inner) if (model := model_at(root, path)) and key in keys_of(model))
+    return [path_text(path) if path else "the top level" for path in found]
 
 
 def _written_wrongly(wanted: str, found: object) -> str:

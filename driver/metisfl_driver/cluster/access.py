@@ -32,6 +32,10 @@ class ClusterError(Exception):
     """The cluster cannot be reached or refuses a request. The message says why and what to do."""
 
 
+class NoKubeconfigError(ClusterError):
+    """No cluster is configured."""
+
+
 class RefusedError(ClusterError):
     """A response other than success. `by_api_server`: the API server itself refused, not the service it forwards to."""
 
@@ -185,7 +189,7 @@ def connect(context: str | None, namespace: str | None) -> Cluster:
         api = config.new_client_from_config(files, context=chosen["name"])
     except ConfigException as error:
         told = str(error).rstrip(". ")
-        raise ClusterError(f"no usable kubeconfig: {told}; set KUBECONFIG or choose a --context") from error
+        raise NoKubeconfigError(f"no usable kubeconfig: {told}; set KUBECONFIG or choose a --context") from error
     return Cluster(api, chosen["name"], namespace or chosen["context"].get("namespace") or "default")
 
 

@@ -14,10 +14,12 @@ from metisfl.host.disks import disk_errors
 from metisfl.host.gpus import visible_gpus
 from metisfl.host.platforms import usable_processors
 from metisfl.spec import Federation, FederationFile, SpecError
+from metisfl.spec.loading import federation_file
 from metisfl.variables import LearnerVariable
 from metisfl_driver.display.interface import Display
 from metisfl_driver.local.browser import open_page
 from metisfl_driver.local.folder.address import SiteAddress
+from metisfl_driver.local.folder.origin import Origin
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
 from metisfl_driver.local.inputs.data_paths import with_data_paths
 from metisfl_driver.local.inputs.initial_model import with_initial_model
@@ -50,13 +52,20 @@ class Definition:
     """The folder of the Federation file, from which learners can import."""
 
     objections: tuple[str, ...]
-    """Problems that the file would have in a cluster, although it works on this machine."""
+    """What kubectl would silently read in another way."""
+
+    file: Path | None = None
+    """The Federation file, as an absolute path. None if a program has passed a dictionary."""
+
+    is_stored: bool = False
+    """Whether it comes from the folder of a run, which then keeps its `Origin`."""
 
     @classmethod
     def read(cls, file: Path, overrides: Iterable[str] = ()) -> Definition:
-        """Raises DefinitionError."""
+        """`file`: a Federation file, or a folder with federation.yaml. Raises DefinitionError."""
         try:
-            return cls.of(FederationFile.read(file), file.absolute().parent, overrides)
+            file = federation_file(file)
+            return replace(cls.of(FederationFile.read(file), file.absolute().parent, overrides), file=file.absolute())
         except SpecError as error:
             raise DefinitionError("\n".join(f"{file}: {problem}" for problem in error.problems)) from error
         except OSError as error:
@@ -65,14 +74,23 @@ class Definition:
     @classmethod
     def of(cls, file: FederationFile, beside: Path, overrides: Iterable[str] = ()) -> Definition:
         """Raises SpecError."""
-        overrides = tuple(overrides)
         federation = file.federation(overrides)
         if federation.spec.parent is not None:
             raise SpecError(["spec.parent: this is the federation of an aggregator's group; run its parent"])
         source = _source(file, federation)
         _refuse_file_name(federation.spec.learner.entrypoint, beside, source)
         federation = with_initial_model(with_data_paths(federation, beside), beside, RUNS)
-        return cls(federation, source, beside, file.objections(overrides))
+        return cls(federation, source, beside, file.misread_keys())
+
+    @classmethod
+    def stored_in(cls, folder: RunFolder, project: Path, overrides: Iterable[str] = ()) -> Definition:
+        """The definition with which the run in `folder` was last started. Raises DefinitionError and OSError."""
+        try:
+            federation = FederationFile.read(folder.federation).federation(overrides)
+        except SpecError as error:
+            raise DefinitionError("\n".join(error.problems)) from error
+        source = {file.name: file.read_bytes() for file in folder.source.glob("*") if file.is_file()}
+        return cls(with_data_paths(federation, project), source, project, (), is_stored=True)
 
     def as_mock(self, output: Path) -> Definition:
         """For a run on invented rows in the absolute folder `output`. Raises DefinitionError."""
@@ -114,12 +132,22 @@ class Definition:
 
         if resume and folder.simulation.exists():
             raise RunFolderError(f"{folder.root} contains a simulation; continue it with `metisfl simulate`")
+        origin = Origin(
+            directory=Path.cwd(),
+            project=self.beside,
+            file=self.file,
+            import_paths=tuple(import_paths),
+            key_file=key_file and key_file.absolute(),
+            startup_timeout=startup_timeout,
+        )
         key_file = key_file_of(self.federation.spec, folder, key_file, continues=resume or archive is not None)
         address = (address or SiteAddress()).checked(self.federation.spec, folder, resume=resume)
         uid = folder.prepare(self.federation, resume, archive)
         if key_file is not None:
             create_key(key_file)
         with disk_errors(folder.root), TemporaryDirectory(prefix="metisfl-fingerprints-") as fingerprints:
+            if not self.is_stored:
+                origin.save(folder)
             if self.federation.is_mock:
                 from metisfl_driver.local.inputs import mock
 

@@ -71,9 +71,7 @@ def run(
     source = federation if isinstance(federation, Mapping) else Path(federation)
     try:
         definition = definition_of(source, learner, overrides or {})
-        folder = RunFolder(
-            Path(output or definition.new_output()).absolute(), given=source if isinstance(source, Path) else None
-        )
+        folder = RunFolder(Path(output or definition.new_output()).absolute(), given=definition.file)
         outcome = definition.run(
             folder,
             display_for(Console(), quiet=not progress),

@@ -88,8 +88,11 @@ def run_federation(
                     restarts = supervisor.restarts()
                     group.stop(limits.stop, lambda: interrupts.impatient)
             outcome = conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
-            return replace(outcome, refused_by=refused_by)
+            failed = outcome.failed_process or _failed_learner(findings, supervisor)
+            return replace(outcome, failed_process=failed, refused_by=refused_by)
         except Interrupted as interrupt:
+            if session is not None and session.latest is not None:
+                write_text(folder.last_status, session.latest.model_dump_json(by_alias=True))
             return interrupted(session.latest if session else None, f"stopped by {interrupt}", time.monotonic() - began)
 
 
@@ -113,6 +116,15 @@ def _drive(session: Session, supervisor: Supervisor) -> Failure | None:
         return Failure(
             str(error), FailedProcess(error.process, log, tuple(lines)), isinstance(error, ScriptUnfinishedError)
         )
+    return None
+
+
+def _failed_learner(findings: Findings | None, supervisor: Supervisor) -> FailedProcess | None:
+    """The first local learner that the message of a failed federation names. Its log has the traceback and advice."""
+    if findings is not None and findings.document.state is FederationState.FAILED:
+        for name in supervisor.restarts():
+            if f" {name}: " in f" {findings.document.message}":
+                return FailedProcess(name, supervisor.log(name), tuple(supervisor.log_end(name)))
     return None
 
 

@@ -13,12 +13,11 @@ from pathlib import Path, PurePosixPath
 from metisfl import workspace
 from metisfl.host.files import TextError, read_text
 from metisfl.spec import Federation, FederationFile, SpecError
+from metisfl.spec.loading import federation_file
 from metisfl.spec.pods import PodOptions
 from metisfl.spec.reading.documents import parse_documents
 from metisfl_driver.submission import SubmissionError
 from metisfl_driver.submission.files import Reason, Selection, select
-
-FEDERATION_FILES = ("federation.yaml", "federation.yml")
 
 
 @dataclass(frozen=True)
@@ -38,8 +37,9 @@ class Project:
     @classmethod
     def read(cls, path: Path, overrides: Sequence[str] = (), include: Sequence[str] = ()) -> Project:
         """`path`: a Federation file, or a folder with federation.yaml. Raises SubmissionError."""
-        file = _federation_file(path)
+        file = path
         try:
+            file = federation_file(path)
             text = FederationFile.read(file)
             federation = text.federation(overrides)
             references = (federation.spec.learner.source_ref, federation.spec.controller.source_ref)
@@ -187,17 +187,6 @@ def _top_level_modules(selection: Selection) -> dict[str, str]:
 
 def _is_mounted(path: str, pods: PodOptions) -> bool:
     return any(_in_pods(path).is_relative_to(str(mount.get("mountPath"))) for mount in pods.volume_mounts)
-
-
-def _federation_file(path: Path) -> Path:
-    if not path.is_dir():
-        return path
-    for name in FEDERATION_FILES:
-        if (path / name).is_file():
-            return path / name
-    raise SubmissionError(
-        f"{path} has no {FEDERATION_FILES[0]}; name the Federation file, or write one with `metisfl new`"
-    )
 
 
 def _objects(file: FederationFile) -> Iterable[str]:

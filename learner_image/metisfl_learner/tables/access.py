@@ -93,9 +93,16 @@ class TableAccess:
         return self._divided > 0
 
     def read(
-        self, source: Any, share: Share, options: FileOptions, evaluate_on: str | None, log: ContextLogger, warn: Warn
+        self,
+        source: Any,
+        share: Share,
+        options: FileOptions,
+        evaluate_on: str | None,
+        log: ContextLogger,
+        warn: Warn,
+        part: tuple[int, int] | None = None,
     ) -> Table:
-        """See `LearnerContext.table`. Also raises StatisticsNeeded."""
+        """See `LearnerContext.table`. `part`: the index and count with `divide`. Also raises StatisticsNeeded."""
         if not self.declaration:
             raise ValueError("context.table() requires spec.table; `metisfl table schema FILE` drafts it")
         if self.analyses:
@@ -126,7 +133,7 @@ class TableAccess:
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
-        own, excluded = self._own_rows(rows, spec, log)
+        own, excluded = self._own_rows(rows.partition(*part) if part else rows, spec, log)
         split = Split.of(own, spec, share, self.split_key, by_position=by_position)
         site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:

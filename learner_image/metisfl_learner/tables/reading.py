@@ -49,6 +49,15 @@ class Rows:
     float32: Collection[str] = ()
     """The numbers that the file has stored with this precision."""
 
+    def partition(self, index: int, count: int) -> Rows:
+        """One of `count` disjoint parts. A row stays in its part when others change, as do all rows of a person."""
+        assert self.digests is not None
+        # Multiplicative hashing makes the part independent of the other choices that use a row's digest.
+        mixed = np.atleast_2d(self.digests)[-1] * np.uint64(0x9E3779B97F4A7C15) >> np.uint64(32)
+        own = mixed % np.uint64(count) == index
+        columns = {name: values[own] for name, values in self.columns.items()}
+        return replace(self, columns=columns, numbers=self.numbers[own], digests=self.digests[..., own])
+
     def inputs(self, preparation: Preparation, rows: NDArray[np.intp]) -> NDArray[np.float32]:
         """Raises TableError if a number is missing and cannot be filled."""
         for name, number in preparation.numbers.items():

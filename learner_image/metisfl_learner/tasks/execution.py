@@ -23,6 +23,7 @@ from metisfl.wire.tensor_files import mapped
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import LOSSLESS, Transport
 from metisfl.wire.unsent import FrozenSection
+from metisfl_learner.advice import advise
 from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.example_sets.comparison import compare_train_and_test
 from metisfl_learner.example_sets.description import ExampleSet, LearnerExamples
@@ -216,7 +217,7 @@ def prepare(
         # in the learner's thread.
         if first:
             threadpoolctl.threadpool_limits(limits=context.threads)
-        weights = _call("initial_weights()", learner.initial_weights)
+        weights = _call("initial_weights()", learner.initial_weights, learner)
         # An aggregator has no rows. Its learners report their persons.
         ids = None if learner.framework == AGGREGATOR else context.person_ids
         description = checks.describe(learner, weights, context.evaluator, ids)
@@ -225,7 +226,7 @@ def prepare(
         protected |= transport.scheme.facts.encrypted
         untrained = checks.copy_of("initial_weights()", weights) if protected else None
         if first:
-            _call("a first try with a few examples", documented(learner).check_one_batch)
+            _call("a first try with a few examples", documented(learner).check_one_batch, learner)
         prepared = PreparedLearner(
             learner,
             context,
@@ -359,10 +360,12 @@ def _evaluated(prepared: PreparedLearner, task: pb.Task, model: Buffer, progress
     _seed(prepared, task)
     members, weights = documented(prepared.learner), prepared.weights(model)
     if progress is None or task.kind != pb.TASK_KIND_TRAIN:
-        outcome = _call("evaluate()", lambda: members.evaluate_without_training(weights, progress or Progress()))
+        outcome = _call(
+            "evaluate()", lambda: members.evaluate_without_training(weights, progress or Progress()), prepared.learner
+        )
     else:
         training = _training(prepared, task, progress)
-        outcome = _call("evaluate()", lambda: members.evaluate_before_training(weights, training))
+        outcome = _call("evaluate()", lambda: members.evaluate_before_training(weights, training), prepared.learner)
     checks.require_type("evaluate()", outcome, Evaluation)
     prepared.parameter_check.after_evaluation()
     return outcome
@@ -392,7 +395,9 @@ def fit(
     _seed(prepared, task)
     members, started = documented(prepared.learner), clock()
     with observed_task(prepared.context, training) as observed:
-        outcome = _call("train()", lambda: members.train_without_copy(prepared.weights(model), observed))
+        outcome = _call(
+            "train()", lambda: members.train_without_copy(prepared.weights(model), observed), prepared.learner
+        )
     checks.require_type("train()", outcome, TrainingResult)
     report = checks.training_report(outcome, training, clock() - started)
     if prepared.learner.framework != AGGREGATOR:  # Its parameters are for the learners behind it.
@@ -471,10 +476,11 @@ def _training(prepared: PreparedLearner, task: pb.Task, progress: Progress) -> T
     )
 
 
-def _call(source: str, call: Callable[[], T]) -> T:
+def _call(source: str, call: Callable[[], T], learner: Learner | None = None) -> T:
     try:
         return call()
     except (TaskCancelled, LearnerError):
         raise
     except BaseException as error:
+        advise(error, learner)
         raise RaisedError(f"{source} raised {explain(error)}") from error

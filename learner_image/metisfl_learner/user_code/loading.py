@@ -9,6 +9,7 @@ from metisfl.entrypoints import INTERMEDIARIES as INTERMEDIARIES
 from metisfl.entrypoints import ClassKind, CodeError
 from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
+from metisfl_learner.advice import advise
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable
 from metisfl_learner.seeds import seed_construction
@@ -30,6 +31,8 @@ def load_class(entrypoint: str, where: str = "") -> type[Learner]:
     try:
         return _LEARNER.load(entrypoint, where)
     except CodeError as error:
+        if error.__cause__ is not None:
+            advise(error.__cause__)
         raise EntrypointError(str(error)) from error.__cause__
 
 
@@ -60,4 +63,5 @@ def _explained(entrypoint: str, source: str, context: LearnerContext) -> Iterato
         # The message names the file. The class is not at fault, and with analyses it is not even the user's.
         raise EntrypointError(str(error)) from error
     except BaseException as error:
+        advise(error)
         raise EntrypointError(f"entrypoint {entrypoint}: {source} raised {explain(error)}") from error

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 
@@ -28,8 +30,60 @@ def test_a_new_federation_learns(framework: str, tmp_path: Path) -> None:
     if find_spec(needed) is None:
         pytest.skip(f"{needed} is not installed")
     run(tmp_path, "-m", "metisfl", "new", "mine", "--framework", framework)
-    run(tmp_path, "-m", "metisfl", "run", "mine/federation.yaml", "--output", "out")
+    run(tmp_path, "-m", "metisfl", "run", "mine", "--output", "out")
     told = run(tmp_path / "mine", "predict.py", "../out/model.safetensors")
     correct = re.fullmatch(r"(\d+)% of \d+ new \w+ are right\n", told)
     assert correct is not None, told
     assert int(correct[1]) >= 94
+
+
+def predictions(folder: Path, unseen: str, *options: str) -> list[str]:
+    """Train a new project, and return what it predicts for each example in `unseen`."""
+    run(folder, "-m", "metisfl", "new", "mine", *options)
+    assert "warning" not in run(folder / "mine", "-m", "metisfl", "run", ".", "--output", "trained")
+    return re.findall(r": (\S+)", run(folder / "mine", "predict.py", "trained/model.safetensors", f"../{unseen}"))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_a_folder_of_images_is_learned(tmp_path: Path) -> None:
+    from PIL import Image
+    from sklearn.datasets import load_digits
+
+    digits, names = load_digits(n_class=3), np.array(["zero", "one", "two"])
+    for index, (pixels, name) in enumerate(zip(digits.images, names[digits.target], strict=True)):
+        folder = tmp_path / ("unseen" if index < 100 else f"digits/{name}")
+        folder.mkdir(parents=True, exist_ok=True)
+        Image.fromarray((pixels * 15).astype(np.uint8)).save(folder / f"{index:04}.PNG")
+    (tmp_path / "digits" / "one" / "._0001.png").write_text("metadata of macOS")
+    assert np.mean(names[digits.target[:100]] == predictions(tmp_path, "unseen", "--data", "digits")) > 0.93
+    (matrix,) = json.loads((tmp_path / "mine/trained/summary.json").read_text())["document"]["confusionMatrices"]
+    assert matrix["classes"] == ["one", "two", "zero"]
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_classes_of_a_table_are_learned(tmp_path: Path) -> None:
+    from sklearn.datasets import load_breast_cancer
+
+    table = load_breast_cancer(as_frame=True).frame.sample(frac=1, random_state=0)
+    table["target"] = np.where(table["target"], "benign", "malignant")
+    table[100:].to_csv(tmp_path / "all.csv", index=False)
+    table[:100].drop(columns="target").to_csv(tmp_path / "unseen.csv", index=False)
+    predicted = predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "target")
+    assert np.mean(table["target"][:100] == predicted) > 0.93
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_a_large_numeric_target_is_learned_about_as_well_as_by_least_squares(tmp_path: Path) -> None:
+    from sklearn.datasets import load_diabetes
+    from sklearn.linear_model import LinearRegression
+
+    x, y = load_diabetes(return_X_y=True, as_frame=True, scaled=False)
+    y *= 1000
+    x.assign(cost=y)[100:].to_csv(tmp_path / "all.csv", index=False)
+    x[:100].to_csv(tmp_path / "unseen.csv", index=False)
+    predicted = np.array(predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "cost"), float)
+    reference = LinearRegression().fit(x[100:], y[100:]).predict(x[:100])
+    assert np.linalg.norm(predicted - y[:100]) < 1.1 * np.linalg.norm(reference - y[:100])

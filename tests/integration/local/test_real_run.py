@@ -255,6 +255,4 @@ def test_files_run_as_people_type_and_save_them(start_real: Starter, tmp_path: P
     assert code == 0, out + err
     assert "\ncomplete " in out
     assert "until loss <= 1e9" in out
-    assert err.endswith(
-        'spec.learner.parameters.rate: 1e-3 is a number where text is needed; write it in quotes: "1e-3"\n'
-    )
+    assert err == ""

@@ -37,7 +37,8 @@ def test_every_command_explains_itself_with_examples(command: list[str]) -> None
 
 @pytest.mark.parametrize("group", [[], ["model"], ["bench"]])
 def test_lists_of_commands_say_in_one_whole_line_what_each_does(group: list[str]) -> None:
-    commands = metisfl(*group, "--help").output.partition("Commands:\n")[2].splitlines()
+    sections = metisfl(*group, "--help").output.partition("\nCommands")[2]
+    commands = [line for line in sections.splitlines() if line.startswith("  ")]
     assert commands
     assert all(line.endswith(".") and not line.endswith("...") for line in commands)
 
@@ -65,6 +66,14 @@ def test_validate_says_what_it_found() -> None:
     path = EXAMPLES / "digits" / "federation.yaml"
     expected = f"{path}: valid (Federation digits: 4 learners in 2 groups, Synchronous, FedAvg)\n"
     assert metisfl("validate", str(path)).output == expected
+
+
+def test_validate_notes_where_kubectl_needs_quotes(tmp_path: Path) -> None:
+    text = (EXAMPLES / "digits" / "federation.yaml").read_text()
+    (tmp_path / "federation.yaml").write_text(text.replace('"0.2"', "0.2"))
+    result = metisfl("validate", str(tmp_path))
+    assert result.exit_code == 0
+    assert "note, only for kubectl: spec.training.learningRate: 0.2 is a number" in result.output
 
 
 def test_validate_names_every_problem_of_every_file(tmp_path: Path) -> None:

@@ -346,7 +346,6 @@ def objections_to(text: str) -> tuple[str, ...]:
     [
         ("00123", "a number"),
         ("1.10", "a number"),
-        ("12:30", "a number"),
         ("no", "a boolean"),
         ("~", "an empty value"),
         # kubectl alone reads these as numbers and truth values.
@@ -359,18 +358,37 @@ def objections_to(text: str) -> tuple[str, ...]:
 def test_the_hint_quotes_a_value_as_it_was_typed(typed: str, kind: str) -> None:
     text = VALID.replace('{alpha: "0.5"}', f"{{alpha: {typed}}}")
     expected = f'spec.learner.parameters.alpha: {typed} is {kind} where text is needed; write it in quotes: "{typed}"'
-    assert objections_to(text) == (expected,)
+    assert FederationFile(text).kubectl_problems() == (expected,)
     # Also where it comes from an anchor, a merge key or an override.
     text = VALID.replace("parameters: {alpha: ", f"parameters: {{<<: &x {{beta: {typed}}}, alpha: ")
-    assert objections_to(text) == (expected.replace("alpha", "beta"),)
+    assert FederationFile(text).kubectl_problems() == (expected.replace("alpha", "beta"),)
 
 
 def test_what_only_kubectl_reads_otherwise_runs_on_this_machine() -> None:
     text = VALID.replace('{alpha: "0.5"}', "{axis: y, lr: 1e-3, code: 089}")
     assert FederationFile(text).federation().spec.learner.parameters == {"axis": "y", "lr": "1e-3", "code": "089"}
-    assert len(FederationFile(text).objections()) == 3
-    assert FederationFile(text).objections(["learner.parameters.axis=x"])[0].startswith("spec.learner.parameters.lr: ")
-    assert FederationFile(VALID).objections() == ()
+    assert len(FederationFile(text).kubectl_problems()) == 3
+    assert FederationFile(VALID).kubectl_problems() == ()
+
+
+@pytest.mark.parametrize("typed", ["00123", "1.10", "12:30", "no", "0.30000000000000004"])
+def test_a_parameter_without_quotes_is_the_text_that_was_typed(typed: str) -> None:
+    file = FederationFile(VALID.replace('"0.5"}', f"{typed}}}"))
+    assert file.checked().spec.learner.parameters == {"alpha": typed}
+
+
+@pytest.mark.parametrize("typed", ["0.1", "1e-3", "1.0e-3", "1", ".5", repr(1e-5), repr(0.1 + 0.2), repr(10**-3.5)])
+def test_a_learning_rate_needs_no_quotes(typed: str) -> None:
+    for override in (f"training={{learningRate: {typed}}}", f"training.learningRate={typed}"):
+        rate = FederationFile(VALID).federation([override]).spec.training.learning_rate
+        assert float(rate) == pytest.approx(float(typed), rel=1e-11)
+
+
+def test_wrong_indentation_gets_advice(tmp_path: Path) -> None:
+    for text in ("spec:\n  training:\n    epochs: 1\n   seed: 2\n", "spec:\n  epochs: 1\n   seed: 2\n"):
+        assert "check the indentation of `seed:` (3 spaces)" in problems_in(text, tmp_path)[0]
+    assert "indentation, because it is a field of spec.training;" in problems_with(epochs=1)[0]
+    assert "indentation, because it is a field of spec;" in problems_with(training={"termination": {}})[0]
 
 
 def test_a_key_that_is_read_as_something_else_is_named() -> None:

@@ -1,4 +1,4 @@
-# Three learners train one model on this machine: metisfl run federation.yaml
+# Three learners train one model. Use `metisfl run .` on this machine, and `metisfl submit .` for a cluster.
 apiVersion: metisfl.dev/v1alpha1
 kind: Federation
 metadata:
@@ -6,7 +6,7 @@ metadata:
 spec:
   learner:
     entrypoint: learner:MyLearner
-    # For a cluster: kubectl create configmap my-federation --from-file=learner.py
+    # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
   training:
     epochs: 5

@@ -1,4 +1,4 @@
-# Two learners train one model on this machine: metisfl run federation.yaml
+# Two learners train one model. Use `metisfl run .` on this machine, and `metisfl submit .` for a cluster.
 apiVersion: metisfl.dev/v1alpha1
 kind: Federation
 metadata:
@@ -7,7 +7,7 @@ spec:
   learner:
     # With two processes for each learner: [torchrun, --standalone, --nproc-per-node, "2", train.py]
     command: [python, train.py]
-    # For a cluster: kubectl create configmap my-federation --from-file=train.py
+    # The ConfigMap with the code, which you only create yourself if you use kubectl.
     sourceRef: {name: my-federation}
   termination:
     maxRounds: 20

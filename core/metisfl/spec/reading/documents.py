@@ -15,6 +15,7 @@ from metisfl.spec.problems import SpecError, path_text, shown
 from metisfl.spec.reading.typed import TypedMapping
 from metisfl.spec.reading.yaml_limits import MAX_DEPTH, MAX_FILE_BYTES, TOO_DEEP, check_limits, line_of
 from metisfl.spec.reading.yaml_types import STANDARD_TAG, Dumper, Loader
+from metisfl.text import plural
 
 # Special spaces where YAML requires an ordinary one: before the text of a line, or after a colon or dash.
 _SPECIAL_SPACE = re.compile(r"(^|[:-]) *[\u00a0\u2000-\u200b\u202f\u3000]", re.MULTILINE)
@@ -144,7 +145,21 @@ def _syntax_problem(error: yaml.MarkedYAMLError, text: str) -> str:
     mark = error.problem_mark or error.context_mark
     where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
     problem = str(error.problem or error.context)
-    return f"{where}not YAML: {problem}{_advice(problem, text)}"
+    return f"{where}not YAML: {problem}{_advice(problem, text) or _indentation_advice(error, text)}"
+
+
+def _indentation_advice(error: yaml.MarkedYAMLError, text: str) -> str:
+    """Names the key of the line, but not its value, which may be a secret. Empty if the problem is another one."""
+    problem, lines = str(error.problem), text.splitlines()
+    if error.problem_mark is None or not problem.startswith(("expected <block end>", "mapping values are not")):
+        return ""
+    found = re.match(r"( *)((- +)?[\w.-]+:)", "".join(lines[error.problem_mark.line :][:1]))
+    if found is None or error.problem_mark.column >= found.end():
+        return ""
+    return (
+        f"; check the indentation of `{found[2]}` ({plural(len(found[1]), 'space')}) and of the line above it: "
+        "fields of the same parent must begin in the same column"
+    )
 
 
 def _advice(problem: str, text: str) -> str:

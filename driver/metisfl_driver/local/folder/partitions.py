@@ -62,6 +62,12 @@ class StoredPartitions:
             )
         return fresh
 
+    def current(self, spec: FederationSpec) -> PartitionPlan:
+        """The plan that the run's controller uses."""
+        if self.for_controller.exists():
+            return PartitionPlan.of_controller(self.for_controller.read_text(encoding="utf-8"))
+        return PartitionPlan.of(spec)
+
     def save(self, plan: PartitionPlan, spec: FederationSpec) -> None:
         write_text(self.file, plan.text())
         if plan == PartitionPlan.of(spec):
@@ -77,8 +83,5 @@ class StoredPartitions:
                 raise PlanError(f"{self.file} has {error}; restore it from a backup") from error
         for file in earlier_specs:
             with suppress(FileNotFoundError, SpecError):
-                spec = load_federation(file).spec
-                if not self.for_controller.exists():
-                    return PartitionPlan.of(spec)
-                return PartitionPlan.of_controller(self.for_controller.read_text(encoding="utf-8"))
+                return self.current(load_federation(file).spec)
         return None

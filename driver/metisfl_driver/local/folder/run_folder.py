@@ -69,6 +69,13 @@ class RunFolder:
     given: Path | None = None
     """The user's Federation file, which is never changed."""
 
+    @classmethod
+    def existing(cls, root: Path) -> RunFolder:
+        """The folder of an earlier run, whose `federation` is the file that its last start has written."""
+        files = [file for name in (_FEDERATION_AS_RUN, _FEDERATION) if (file := root / name).exists()]
+        newest = max(files, key=lambda file: file.stat().st_mtime_ns, default=None)
+        return cls(root, root / _FEDERATION if newest == root / _FEDERATION_AS_RUN else None)
+
     @property
     def federation(self) -> Path:
         """The Federation with overrides applied."""
@@ -135,6 +142,15 @@ class RunFolder:
         return self.root / "summary.json"
 
     @property
+    def last_status(self) -> Path:
+        """The controller's last document before the run was interrupted."""
+        return self.root / "last-status.json"
+
+    @property
+    def origin(self) -> Path:
+        return self.root / "origin.json"
+
+    @property
     def simulation(self) -> Path:
         """What `metisfl simulate` needs to resume. A run has no such folder."""
         return self.root / "simulation"
@@ -175,9 +191,7 @@ class RunFolder:
     def prepare_groups(self, federation: Federation, above: str = "") -> dict[str, Group]:
         """Prepare the folders of all groups with an aggregator, for a new run or one that is resumed. The keys are the
         names of the aggregators, which begin with that of the one `above`. Raises as `prepare` does, and SpecError."""
-        plan = PartitionPlan.of(federation.spec)
-        if self.plan.exists():
-            plan = PartitionPlan.of_controller(self.plan.read_text(encoding="utf-8"))
+        plan = self.partitions.current(federation.spec)
         groups = {}
         for name, below in groups_of(federation, plan).items():
             folder = self.group(name)

@@ -133,7 +133,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         "best": (outcome.best_model, f" ({best_text(outcome.best)})" if outcome.best else ""),
         "results": (outcome.results, ""),
         "report": (outcome.report, ""),
-        "logs": (folder.logs, ""),
+        "logs": (folder.logs, "" if outcome.analyses else " (with what the learners print)"),
         "history": (folder.history, ""),
     }
     lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
@@ -156,3 +156,9 @@ def shown_path(path: Path) -> str:
         return str(path.relative_to(Path.cwd()))
     except ValueError:
         return str(path)
+
+
+def folder_argument(path: Path) -> str:
+    """A folder as the argument of a command. The slash keeps it from being taken for a Federation in a cluster."""
+    shown = shown_path(path)
+    return shown if "/" in shown else f"./{shown}"

@@ -54,6 +54,7 @@ from metisfl_learner.adapters.torch.schedules import Interval, Schedule, Schedul
 from metisfl_learner.adapters.torch.sending import Send
 from metisfl_learner.adapters.torch.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.steps import Steps
+from metisfl_learner.advice import describing
 from metisfl_learner.ignored_settings import warn_if_given
 from metisfl_learner.learner import (
     Capability,
@@ -257,7 +258,8 @@ class TorchLearner(ModuleLearner):
                 outputs, targets = self._forward(batch)
                 size = batch_size(batch) or batch_size(targets)
                 examples += size
-                means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
+                with describing(batch):
+                    means.add(self._batch_means(outputs, targets, size, self._loss_weight(batch, size)))
                 collected.add(outputs, targets, self._loss.ignored_label)
                 self._pool(pooled, batch, outputs, targets)
         metrics = means.result()
@@ -371,7 +373,8 @@ class TorchLearner(ModuleLearner):
             _ = pooled.sums  # raises if a metric does not fit the model
             # Custom metrics may need more examples, such as some of each class.
             if not self._has_own_measure:
-                self._default_means(outputs, targets)
+                with describing(batch):
+                    self._default_means(outputs, targets)
 
     def _trainable_parameters(self) -> list[nn.Parameter]:
         parameters = [p for p in self.model.parameters() if p.requires_grad]
@@ -450,7 +453,7 @@ class TorchLearner(ModuleLearner):
         return map(self._mean_loss, parts)
 
     def _mean_loss(self, batch: Any) -> Mean:
-        with self._autocast():
+        with describing(batch), self._autocast():
             loss = self._loss(*self._forward(batch))
         return loss.mean().or_weight(self._loss_weight(batch, 1))
 
@@ -490,7 +493,8 @@ class TorchLearner(ModuleLearner):
 
     def _forward(self, batch: Any) -> tuple[Any, Any]:
         batch = moved(batch, self._device)
-        return documented(self).outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
+        with describing(batch):
+            return documented(self).outputs_and_targets(without_float16(batch) if self._converted_to_float32 else batch)
 
     def _autocast(self) -> AbstractContextManager[Any]:
         return nullcontext() if self._precision is None else torch.autocast(self._device.type, dtype=self._precision)

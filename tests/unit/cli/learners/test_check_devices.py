@@ -28,7 +28,7 @@ class Site(TorchLearner):
         model.factor_on_device = context.number("factor", 1.0)
         model.to(context.parameters.get("fixed", "cpu"))
         precision = torch.bfloat16 if "mixed" in context.parameters else None
-        super().__init__(context, model, data, data, mixed_precision=precision)
+        super().__init__(context, model, data, (-data[0], data[1]), mixed_precision=precision)
 
 
 class Frozen(Site):

@@ -9,7 +9,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from metisfl.spec import FederationFile
+from metisfl_cli.learners import learners_of
 from metisfl_cli.main import main
+from metisfl_learner.tasks.local import local_context
 
 FRAMEWORKS = ["jax", "keras", "sklearn", "torch", "transformers"]
 
@@ -30,7 +32,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_three_files_are_written_and_valid(framework: str) -> None:
     result = new("it works", "--framework", framework)
     assert result.exit_code == 0, result.output
-    assert "metisfl run 'it works/federation.yaml'" in result.output
+    assert "cd 'it works'\n  metisfl run . --output trained\n" in result.output
     assert sorted(file.name for file in Path("it works").iterdir()) == ["federation.yaml", "learner.py", "predict.py"]
     assert FederationFile.read(Path("it works/federation.yaml")).checked().metadata.name == "it-works"
     for file in Path("it works").glob("*.py"):
@@ -75,3 +77,27 @@ def test_a_folder_that_cannot_be_made_is_named() -> None:
 def test_a_framework_that_is_not_installed_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("metisfl.host.extras.find_spec", lambda name: None if name == "torch" else find_spec(name))
     assert "pip install '.[torch]'" in new("mine").output
+
+
+def test_the_folders_train_and_test_are_not_classes(folder: Path) -> None:
+    for name in ("train/ant", "train/bee", "test/ant", "test/bee"):
+        Path("photos", name).mkdir(parents=True)
+    assert "classes: ant, bee\n" in new("mine", "--data", "photos").output
+    spec = FederationFile.read(Path("mine/federation.yaml")).checked().spec
+    assert spec.learner.parameters == {"data": str(folder / "photos" / "train")}
+    assert "one subfolder for each class" in new("other", "--data", "photos/train/ant").output
+
+
+def test_a_table_needs_its_target() -> None:
+    Path("rows.csv").write_text("age,ill\n" + "".join(f"{age}.5,{age % 2}\n" for age in range(40)))
+    assert "--target; rows.csv has age, ill" in new("mine", "--data", "rows.csv").output
+    assert not Path("mine").exists()
+
+
+def test_the_learners_of_a_table_get_each_row_once() -> None:
+    Path("rows.csv").write_text("age,ill\n" + "".join(f"{age}.5,{age % 2}\n" for age in range(900)))
+    assert new("mine", "--data", "rows.csv", "--target", "ill").exit_code == 0
+    learners = learners_of(FederationFile.read(Path("mine/federation.yaml")).checked())
+    tables = [local_context(terms, {}).table("rows.csv", divide=True) for terms in learners]
+    assert sorted(age for table in tables for age in table.frame["age"]) == [age + 0.5 for age in range(900)]
+    assert all(200 < len(table.train.y) < 280 and 40 < len(table.test.y) < 80 for table in tables)

@@ -1,0 +1,55 @@
+"""Saves a model or an archive from the state of a local run."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import click
+
+from metisfl.api.client import Version
+from metisfl.archive import Manifest, verify
+from metisfl.encryption.downloads import decrypting
+from metisfl.encryption.keys import ModelKey
+from metisfl.host.downloads import save
+from metisfl.wire.tensor_files import PIECE_BYTES
+from metisfl_cli.run_folders.local_run import LocalRun
+from metisfl_controller.state.export import export, plan_of
+
+
+def save_model(run: LocalRun, version: Version | None, target: Path, key: ModelKey | None) -> int:
+    """Save a version, by default the final or else the newest one, and return its number.
+
+    Raises click.ClickException, DownloadError, EncryptionError and OSError.
+    """
+    with run.store() as store:
+        outcome, stored = store.snapshot().outcome, {each.version: each for each in store.stored()}
+        if not stored:
+            raise click.ClickException(f"the run in {run} has no model; see `metisfl describe {run}`")
+        if version == "best":
+            if (best := store.best()) is None:
+                raise click.ClickException("there is no best version: spec.evaluation.best must name a reported metric")
+            version = best.version
+        elif version is None:
+            version = max(stored) if outcome is None or outcome.published_version is None else outcome.published_version
+        if version not in stored:
+            raise click.ClickException(f"version {version} is not stored; there are {', '.join(map(str, stored))}")
+        content = store.published(stored[version])
+        with (
+            content.open("rb") if isinstance(content, Path) else content as file,
+            decrypting(target, key, version) as arriving,
+        ):
+            save(iter(partial(file.read, PIECE_BYTES), b""), arriving, stored[version].published.sha256)
+    return version
+
+
+def save_archive(run: LocalRun, target: Path) -> tuple[Manifest, str]:
+    """Returns the archive's manifest and SHA-256. Raises click.ClickException, ArchiveError and OSError."""
+    spec = run.federation.spec
+    with run.store() as store:
+        learners = {learner for record in store.rounds() for learner in (*record.contributed, *record.lost)}
+        plan = plan_of(run.folder.partitions.current(spec), spec, learners)
+        with closing(export(store, run.identity.federation, run.identity.uid, plan)) as archive:
+            save(archive.content(), target, None)
+    return verify(target)

@@ -1,0 +1,72 @@
+"""Continues a local run with the settings that its folder has stored."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import chdir
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from metisfl.host.disks import DiskError
+from metisfl.host.extras import LOCAL
+from metisfl_cli.extras import require
+from metisfl_cli.options import DiskFailed
+from metisfl_cli.run_folders.local_run import LocalRun
+from metisfl_driver.display.choice import display_for
+from metisfl_driver.local.definition import Definition, DefinitionError
+from metisfl_driver.local.folder.origin import Origin
+from metisfl_driver.local.folder.run_folder import RunFolderError
+from metisfl_driver.local.results.outcome import result_lines
+
+
+def resume_run(run: LocalRun, overrides: Sequence[str] = ()) -> int:
+    """Returns the exit status, as `metisfl run` does. Raises click.ClickException."""
+    if run.is_running:
+        if overrides:
+            raise click.UsageError(f"the run in {run} is in progress; to change it, first stop it with Ctrl-C")
+        with run.controller() as controller:
+            controller.pause(False)
+        click.echo(f"{run}: continues in the process that has started it")
+        return 0
+    require("local", *LOCAL)
+    try:
+        origin = _origin(run)
+        with chdir(origin.directory):
+            outcome = Definition.stored_in(run.folder, origin.project, overrides).run(
+                run.folder,
+                display_for(Console()),
+                resume=True,
+                startup_timeout=origin.startup_timeout,
+                import_paths=origin.import_paths,
+                key_file=origin.key_file,
+            )
+    except (DefinitionError, RunFolderError) as error:
+        raise click.UsageError(str(error)) from error
+    except DiskError as error:
+        raise DiskFailed(f"{error}; after fixing this, continue with: metisfl resume {run}") from error
+    except OSError as error:
+        raise click.ClickException(f"the run cannot continue: {error}") from error
+    click.echo("\n".join(result_lines(outcome, run.folder, f"metisfl resume {run}")))
+    return outcome.exit_code
+
+
+def _origin(run: LocalRun) -> Origin:
+    """Raises RunFolderError."""
+    options = f"--output {run} --resume"
+    if run.folder.simulation.exists():
+        raise RunFolderError(f"{run} contains a simulation; repeat its `metisfl simulate` command with {options}")
+    if (origin := Origin.read(run.folder)) is None:
+        click.echo("note: the run has not stored where its code is, so the current folder is used", err=True)
+        return Origin(directory=Path.cwd(), project=Path.cwd())
+    for path in (origin.directory, origin.project):
+        if not path.is_dir():
+            raise RunFolderError(f"the run has used {path}, which no longer exists; run `metisfl run FILE {options}`")
+    if origin.file and origin.file.exists() and origin.file.stat().st_mtime > run.folder.origin.stat().st_mtime:
+        click.echo(
+            f"note: {origin.file} was edited, but the run keeps its stored settings; to apply the file, use "
+            f"`metisfl run FILE {options}`",
+            err=True,
+        )
+    return origin

@@ -1,0 +1,123 @@
+"""What `metisfl status`, `describe` and `watch` show of a local run. All functions raise click.ClickException."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import click
+from rich.console import Console
+
+from metisfl.api import EvaluationDocument, FederationDocument, FederationState
+from metisfl.api.changes import evaluated_version
+from metisfl.api.rounds import RoundLog
+from metisfl.display.formatting import evaluators_name, number
+from metisfl.display.warnings import warning_lines
+from metisfl_cli.run_folders.local_run import LocalRun
+from metisfl_cli.run_folders.logs import last_error
+from metisfl_driver.cluster.sites import site_states
+from metisfl_driver.display.choice import display_for
+from metisfl_driver.display.columns import in_columns
+from metisfl_driver.display.interface import Snapshot
+from metisfl_driver.local.results.record import RecordError, read_record
+
+_INTERRUPTED = "Interrupted"
+_POLL_SECONDS = 0.5
+
+
+@dataclass(frozen=True)
+class RunStatus:
+    state: str
+    """A FederationState, or Interrupted."""
+
+    message: str
+    rounds: int
+    document: FederationDocument | None = None
+    """The controller's last document. A run that was killed has none."""
+
+    def as_json(self) -> dict[str, object]:
+        document = self.document and self.document.model_dump(mode="json", by_alias=True)
+        return {"state": self.state, "message": self.message, "rounds": self.rounds, "document": document}
+
+
+def status_of(run: LocalRun) -> RunStatus:
+    if run.is_serving:
+        with run.controller() as controller:
+            document = controller.federation()
+        return RunStatus(document.state, document.message, document.committed_rounds, document)
+    with run.store() as store:
+        snapshot = store.snapshot()
+    rounds = snapshot.latest.version if snapshot.latest else 0
+    if run.is_running:
+        return RunStatus(FederationState.TRAINING, "", rounds)
+    # Files of earlier starts are outdated. Opening the copy has counted as one more start.
+    last_start = snapshot.incarnation - 1
+    with suppress(RecordError):
+        record = read_record(run.folder.summary)
+        if record.final or record.document.incarnation == last_start:
+            state = record.document.state if record.final else FederationState.FAILED
+            return RunStatus(state, record.ending, rounds, record.document)
+    with suppress(OSError, ValueError):
+        document = FederationDocument.model_validate_json(run.folder.last_status.read_bytes())
+        if document.incarnation == last_start:
+            # Learners may have spent more privacy after this document.
+            return RunStatus(_INTERRUPTED, "", rounds, document.model_copy(update={"privacy": None}))
+    if outcome := snapshot.outcome:  # The summary is written after the controller has stopped.
+        return RunStatus(outcome.state, outcome.message, rounds)
+    return RunStatus(_INTERRUPTED, "", rounds)
+
+
+def site_evaluations(run: LocalRun) -> tuple[FederationDocument, Sequence[EvaluationDocument]]:
+    """The last document, and each learner's metrics of the version that it reports."""
+    from metisfl_controller.server.documents import evaluation_document  # It imports the whole controller.
+
+    if (document := status_of(run).document) is None:
+        raise click.ClickException(f"the run in {run} has stored no status; continue it with `metisfl resume {run}`")
+    with run.store() as store:
+        return document, list(map(evaluation_document, store.learner_evaluations(evaluated_version(document), 1)))
+
+
+def details(run: LocalRun, status: RunStatus) -> list[str]:
+    spec, document, warnings = run.federation.spec, status.document, []
+    facts = [("round", f"{status.rounds}/{spec.termination.max_rounds}")] if spec.kind.facts.has_rounds else []
+    if document is not None:
+        metrics = {each.name: each for each in document.metrics}
+        for name, metric in (metrics | {evaluators_name(m.name): m for m in document.evaluator_metrics}).items():
+            error = f" ± {metric.error:.2g}" if metric.error else ""
+            facts.append((name, f"{number(metric.value)}{error} (version {metric.version})"))
+        if document.privacy:
+            facts.append(("privacy", "; ".join(filter(None, [str(document.privacy), document.privacy.scope]))))
+        warnings = [f"warning: {line}" for line in warning_lines(document.warnings)]
+    head = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
+    return [head, *(f"  {line}" for line in in_columns([*facts, ("folder", str(run))])), *warnings]
+
+
+def diagnosis(run: LocalRun) -> list[str]:
+    """The details, the reason why the run does not make progress, and the next command."""
+    status = status_of(run)
+    lines = details(run, status)
+    if run.is_running:
+        return [*lines, *(site_states(status.document) if status.document else ()), *last_error(run)]
+    if status.state == FederationState.COMPLETE:
+        return [*lines, f"the report is {run.folder.report}"]
+    first = "" if status.state == _INTERRUPTED else "after fixing this, "
+    return [*lines, *last_error(run), f"{first}continue with: metisfl resume {run}"]
+
+
+def follow(run: LocalRun) -> int:
+    """Show the progress until the run stops, and return the exit status of `metisfl watch`."""
+    log = RoundLog()
+    with closing(display_for(Console())) as display:
+        display.open(run.federation, "")
+        while run.is_running:
+            # The controller does not answer while it starts or stops.
+            with suppress(click.ClickException), run.controller() as controller:
+                document = controller.federation()
+                display.update(Snapshot(document, log.follow(document, controller.rounds), {}, datetime.now(UTC)))
+            time.sleep(_POLL_SECONDS)
+    status = status_of(run)
+    click.echo("\n".join(details(run, status)))
+    return int(status.state != FederationState.COMPLETE)

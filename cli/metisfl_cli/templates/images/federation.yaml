@@ -1,0 +1,18 @@
+# Three learners divide a folder of images among them, and train one model: metisfl run .
+apiVersion: metisfl.dev/v1alpha1
+kind: Federation
+metadata:
+  name: my-federation
+spec:
+  learner:
+    entrypoint: learner:MyLearner
+    parameters: PARAMETERS
+  training:
+    epochs: 2
+    batchSize: 16
+    learningRate: "0.001"
+  termination:
+    maxRounds: 20
+  learnerGroups:
+    - name: site
+      replicas: 3

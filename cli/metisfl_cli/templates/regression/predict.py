@@ -1,0 +1,20 @@
+"""Use the trained model: python predict.py MODEL.safetensors TABLE.csv"""
+
+import sys
+
+import torch
+from learner import Model
+from safetensors.torch import load_file
+
+from metisfl_learner.tables import read_inputs
+
+if len(sys.argv) != 3:
+    sys.exit(__doc__)
+# The rows are filled, scaled and encoded as in the training. They need no target column.
+inputs = torch.from_numpy(read_inputs(sys.argv[1], sys.argv[2], parameters={}))
+model = Model(inputs.shape[1])
+model.load_state_dict(load_file(sys.argv[1]))
+model.eval()
+with torch.no_grad():
+    for row, prediction in enumerate(model(inputs), start=1):
+        print(f"row {row}: {prediction:.6g}")

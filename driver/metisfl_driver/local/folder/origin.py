@@ -1,0 +1,42 @@
+"""Records how a run was started, so that `metisfl resume` can continue it from any folder."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Self
+
+from pydantic import BaseModel, ValidationError
+
+from metisfl.host.files import write_text
+from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
+
+
+class Origin(BaseModel, frozen=True):
+    """The settings of a run that are not part of its Federation. All paths are absolute."""
+
+    directory: Path
+    """The working directory, to which the learners' paths are relative."""
+
+    project: Path
+    """The folder with the learners' code."""
+
+    file: Path | None = None
+    """The user's Federation file."""
+
+    import_paths: tuple[Path, ...] = ()
+    key_file: Path | None = None
+    startup_timeout: float | None = None
+
+    @classmethod
+    def read(cls, folder: RunFolder) -> Self | None:
+        """Returns None for a run of release 0.4.0 or earlier. Raises RunFolderError."""
+        try:
+            return cls.model_validate_json(folder.origin.read_bytes())
+        except FileNotFoundError:
+            return None
+        except (OSError, ValidationError) as error:
+            raise RunFolderError(f"{folder.origin} cannot be read; continue with `metisfl run --resume`") from error
+
+    def save(self, folder: RunFolder) -> None:
+        """Raises OSError."""
+        write_text(folder.origin, self.model_dump_json(indent=2))
