@@ -3,6 +3,7 @@ PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
 READY  := $(VENV)/.ready
+RUNNABLE := $(VENV)/.runnable
 ADAPTERS := $(VENV)/.adapters
 TENSORFLOW := $(VENV)/.tensorflow
 # Flower needs older versions of some libraries than constraints.txt has.
@@ -29,7 +30,7 @@ unexport PYTHONDONTWRITEBYTECODE
 CODE   := core operator controller_service learner_image driver site_service simulation cli benchmarks tests examples hack/_cluster hack/cluster hack/images hack/release hack/docs_links.py hack/requirements hack/torch-index hack/check-python hack/manifests hack/dashboards hack/chart-readme hack/api-docs hack/settings-docs hack/metrics-docs hack/python-docs hack/compatibility-docs hack/screenshots
 
 .DEFAULT_GOAL := help
-.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks ray extended processes outcomes slow-outcomes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
+.PHONY: help venv run apiserver kernels test test-full lint lint-macos format unit adapters main-adapters jax-adapter keras-adapter flower-adapter tracking frameworks examples ray extended processes outcomes slow-outcomes slow earlier-xgboost oldest-kubernetes newest-python lowest-versions integration charts browser e2e kind images docs release cluster-up cluster-down protos crd generate bench bench-compare bench-report clean
 
 help: ## Show the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -37,14 +38,25 @@ help: ## Show the targets
 venv: $(READY) ## Create .venv with everything that run and test need
 
 # torch goes first and by its exact version. hack/torch-index finds its CPU build; TORCH_INDEX names a mirror or a folder.
+TORCH := $$($(BIN)/python hack/torch-index) "$$(grep '^torch==' constraints.txt)"
+
 $(READY): pyproject.toml constraints.txt
 	@$(PYTHON) hack/check-python
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing the pinned packages, a minute or two …"
-	$(BIN)/python -m pip install --quiet $$($(BIN)/python hack/torch-index) "$$(grep '^torch==' constraints.txt)"
+	$(BIN)/python -m pip install --quiet $(TORCH)
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[dev]'
 	@touch $(READY)
+
+# A run imports few of the installed modules, and compiling all of them takes longer than installing them.
+$(RUNNABLE): pyproject.toml constraints.txt
+	@$(PYTHON) hack/check-python
+	$(PYTHON) -m venv $(VENV)
+	@echo "installing what the example needs, about a minute …"
+	$(BIN)/python -m pip install --quiet --no-compile --no-deps $(TORCH)
+	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '.[local,sklearn,torch]'
+	@touch $(RUNNABLE)
 
 $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 	@echo "installing JAX, Keras, Lightning, Transformers and Flower, a minute or two …"
@@ -63,7 +75,7 @@ $(TRACKING)/.ready: $(READY)
 	$(TRACKING)/bin/python -m pip install --quiet mlflow==3.18.2 tensorboard==2.22.0
 	@touch $@
 
-run: $(READY) ## Train the digits federation on this machine
+run: $(if $(wildcard $(READY)),$(READY),$(RUNNABLE)) ## Train the digits federation on this machine, and install only what that needs
 	$(BIN)/metisfl run examples/digits/federation.yaml
 
 # The operator's tests use the API server in KUBEBUILDER_ASSETS, or one from conda-forge.
@@ -77,7 +89,7 @@ test: $(READY) lint apiserver kernels ## Lint, types, unit and chart tests, and 
 	$(PYTEST) $(TWO_WORKERS) -m "not extended and not slow" $(UNIT_TESTS)
 	$(PYTEST) -m "quick and not slow" $(WITH_QUICK_TESTS)
 
-test-full: test lint-macos extended processes outcomes browser tracking frameworks slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
+test-full: test lint-macos extended processes outcomes browser tracking frameworks examples slow-outcomes ray e2e slow earlier-xgboost oldest-kubernetes newest-python lowest-versions ## All tests (hours)
 
 extended: $(READY) ## The costly unit tests that `make test` leaves out
 	$(PYTEST) $(TWO_WORKERS) -m "extended and not slow" $(UNIT_TESTS)
@@ -93,10 +105,13 @@ slow-outcomes: $(ADAPTERS) ## The same for more options, the other adapters and 
 	$(FLOWER)/bin/python -m pytest -k flower tests/outcomes/test_adapters.py
 
 slow: $(READY) apiserver ## Tests marked as slow, such as all pairs of features and 300 seeds of faults
-	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/integration/script tests/outcomes tests/tracking) tests
+	$(PYTEST) -m slow $(addprefix --ignore ,$(ADAPTER_TESTS) tests/examples tests/integration/script tests/outcomes tests/tracking) tests
 
 tracking: $(TRACKING)/.ready ## spec.tracking with a real MLflow server on loopback, and TensorBoard's reader
 	$(PYTEST) -m slow tests/tracking
+
+examples: $(READY) ## Run each example in a new environment with only the extras that it names
+	$(PYTEST) tests/examples
 
 earlier-xgboost: $(READY) ## Exported trees in XGBoost 2.1 and 3.0 (Linux)
 	for version in 2.1.4 3.0.5; do \

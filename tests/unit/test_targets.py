@@ -13,7 +13,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted(file.relative_to(ROOT) for file in ROOT.glob("tests/**/test_*.py"))
-NOT_IN_CI = ("tests/ray", "tests/frameworks/test_qlora.py")
+NOT_IN_CI = ("tests/examples", "tests/ray", "tests/frameworks/test_qlora.py")
 """These need large packages that only `make test-full` installs."""
 
 

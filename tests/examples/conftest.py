@@ -1,0 +1,50 @@
+"""New environments that take seconds to create.
+
+uv links packages from its cache. All environments have the same path, one after the other, so they share compiled
+kernels and the bytecode of the modules that are imported.
+"""
+
+import os
+import re
+import subprocess
+import sys
+from functools import lru_cache
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+
+
+def python(*arguments):
+    return subprocess.check_output([sys.executable, *map(str, arguments)], cwd=ROOT, text=True, timeout=900)
+
+
+@pytest.fixture(scope="session")
+def install(tmp_path_factory):
+    """A function that installs the project's wheel, or a URL, with extras. It returns the variables of a shell."""
+    work = tmp_path_factory.mktemp("environments")
+    venv, cpu_build = work / "venv", work / "torch.txt"
+    python("-m", "uv", "build", "--quiet", "--wheel", "--out-dir", work)
+    # Unlike pip, uv does not read the configuration that may lead to PyTorch's CPU build.
+    pinned = re.search(r"^torch==\S+", (ROOT / "constraints.txt").read_text(), re.MULTILINE)[0]
+    python("-m", "pip", "download", "--quiet", "--no-deps", "--dest", work, *python("hack/torch-index").split(), pinned)
+    cpu_build.write_text(f"torch @ {next(work.glob('torch-*.whl')).as_uri()}")
+    wheel = next(work.glob("metisfl*.whl")).as_uri()
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KERAS", "NUMBA"))}
+    variables |= {
+        "PATH": f"{venv / 'bin'}:{os.defpath}",
+        "PYTHONPYCACHEPREFIX": str(work / "bytecode"),
+        "NUMBA_CACHE_DIR": str(work / "kernels"),
+        "XDG_STATE_HOME": str(work / "state"),
+    }
+
+    @lru_cache(maxsize=1)
+    def create(extras, url=wheel):
+        constraints = "constraints-flower.txt" if "flower" in extras else "constraints.txt"
+        python("-m", "uv", "venv", "--quiet", "--clear", "--python", sys.executable, venv)
+        options = ["--quiet", "--python", venv, "-c", constraints, "-c", cpu_build]
+        python("-m", "uv", "pip", "install", *options, f"metisfl-operator[{extras}] @ {url}")
+        return variables
+
+    return create
