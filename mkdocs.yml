@@ -36,6 +36,7 @@ nav:
       - Install: start/install.md
       - Tutorial: start/tutorial.md
       - Tutorial for a consortium: start/consortium.md
+      - Debugging on one machine: start/debugging.md
       - Python and notebooks: start/python.md
       - Coming from other tools: start/migrating.md
       - Glossary: start/glossary.md

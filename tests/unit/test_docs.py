@@ -135,3 +135,8 @@ def test_the_table_of_contents_links_every_page() -> None:
     docs = ROOT / "docs"
     linked = set(re.findall(r"\]\(([^)#\s]+)", (docs / "README.md").read_text()))
     assert {str(page.relative_to(docs)) for page in docs.rglob("*.md")} - linked - {"README.md"} == set()
+
+
+def test_the_reference_lists_every_command() -> None:
+    listed = re.findall(r"^\| `([a-z]+)` \|", (ROOT / "docs/reference/cli.md").read_text(), re.MULTILINE)
+    assert sorted(listed) == main.list_commands(click.Context(main))
