@@ -91,6 +91,8 @@ def details(run: LocalRun, status: RunStatus) -> list[str]:
         if document.privacy:
             facts.append(("privacy", "; ".join(filter(None, [str(document.privacy), document.privacy.scope]))))
         warnings = [f"warning: {line}" for line in warning_lines(document.warnings)]
+    if run.federation.is_mock:
+        facts.append(("data", "invented rows, because this is a mock run"))
     head = ": ".join(filter(None, [run.identity.federation, status.state, status.message]))
     return [head, *(f"  {line}" for line in in_columns([*facts, ("folder", str(run))])), *warnings]
 

@@ -208,7 +208,7 @@ def test_a_signal_stops_every_process(start: Starter, number: signal.Signals) ->
     assert code == 130
     assert summary_of(out)["reason"] == "Interrupted"
     assert summary_of(out)["rounds"] >= 1
-    assert "--resume" in err
+    assert "metisfl resume ./out" in err
     assert "Traceback" not in err
     assert "silo-a-0-child" in run.pids()
     run.assert_nothing_runs()

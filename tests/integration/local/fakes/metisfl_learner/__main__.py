@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from http.client import IncompleteRead
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +29,7 @@ def report(name: str) -> dict[str, Any]:
     try:
         with urllib.request.urlopen(url, timeout=2) as response:
             answer: dict[str, Any] = json.load(response)
-    except OSError:
+    except (OSError, IncompleteRead):
         return {"rounds": 0, "over": False}
     return answer
 
