@@ -48,13 +48,20 @@ def as_file(spec: dict[str, Any]) -> FederationFile:
     return FederationFile(json.dumps(HEAD | {"spec": spec}))
 
 
+def check_for_kubectl(file: FederationFile) -> None:
+    """Readers may also apply an example with kubectl, so its numbers need their quotes. Raises SpecError."""
+    file.checked()
+    if problems := file.kubectl_problems():
+        raise SpecError(problems)
+
+
 def completed(fragment: dict[str, Any], earlier: list[dict[str, Any]]) -> dict[str, Any]:
     """The valid spec that a fragment makes of a minimal one, or of an earlier example on its page."""
     errors = []
     for base in (TRAINING, ROUNDS, GROUPS, *earlier):
         spec = merged(base, fragment)
         try:
-            as_file(spec).checked()
+            check_for_kubectl(as_file(spec))
         except SpecError as error:
             errors.append(error)
         else:
@@ -87,7 +94,7 @@ def checked_specs(text: str, folder: Path | None = None) -> tuple[list[dict[str,
             kind, spec = document.get("kind"), document.get("spec", document)
             try:
                 if kind == "Federation":
-                    FederationFile(block).checked()
+                    check_for_kubectl(FederationFile(block))
                     specs.append(spec)
                 elif kind == "SitePolicy" and folder:
                     (folder / "site.yaml").write_text(json.dumps(document))

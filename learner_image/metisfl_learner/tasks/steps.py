@@ -188,7 +188,8 @@ class TaskSteps:
         for name in names:
             self.log.warning(
                 "%s returned metric '%s' as nan or infinity: it is omitted from the federation's mean. Some metrics "
-                "are not defined on some data, such as an AUC where all examples are of one class",
+                "are not defined on some data, such as an AUC where all examples are of one class. A loss can be nan "
+                "because the model has no output for one of the labels",
                 source,
                 name,
             )

@@ -60,6 +60,7 @@ def test_the_examples_are_valid(example: Path) -> None:
     result = metisfl("validate", str(example))
     assert result.exit_code == 0, result.output
     assert "valid (Federation " in result.output
+    assert "kubectl" not in result.output
 
 
 def test_validate_says_what_it_found() -> None:
