@@ -12,13 +12,16 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/ci.yaml
+
   packages:
     name: wheel, source distribution, charts
+    needs: tests
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
-      contents: write # the release's page
-      packages: write
+      contents: read
       id-token: write # signatures
       attestations: write
     outputs:
@@ -29,13 +32,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: azure/setup-helm@v5
-      - uses: sigstore/cosign-installer@v3
-      - uses: docker/login-action@v4
-        with:
-          registry: ghcr.io
-          username: ${{ github.actor }}
-          password: ${{ secrets.GITHUB_TOKEN }}
       - id: names
         run: |
           echo "registry=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_OUTPUT"
@@ -59,34 +55,12 @@ jobs:
       - uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: dist/SHA256SUMS
-      - name: Publish and sign the charts
-        env:
-          CHARTS: ${{ steps.names.outputs.registry }}/charts
-        run: |
-          for chart in dist/*.tgz; do
-            digest=$(helm push "$chart" "oci://$CHARTS" 2>&1 | tee /dev/stderr | sed -n 's/^Digest: //p')
-            name=$(helm show chart "$chart" | sed -n 's/^name: //p')
-            cosign sign --yes "$CHARTS/$name@$digest"
-          done
-      - name: Write the release's page
-        env:
-          GH_TOKEN: ${{ github.token }}
-          REGISTRY: ${{ steps.names.outputs.registry }}
-          VERSION: ${{ steps.names.outputs.version }}
-        run: |
-          pages="https://github.com/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
-          cat > notes.md <<END
-          Install the operator:
-
-              helm install metisfl oci://$REGISTRY/charts/metisfl --version $VERSION --namespace metisfl-system --create-namespace
-
-          Train on one machine, or join a federation from a site:
-
-              pip install "metisfl-operator[local] @ $pages/metisfl_operator-$VERSION-py3-none-any.whl"
-              pip install "metisfl-operator[learner] @ $pages/metisfl_operator-$VERSION-py3-none-any.whl"
-          END
-          gh release create "$GITHUB_REF_NAME" --verify-tag --title "$VERSION" --notes-file notes.md --generate-notes \
-            dist/*.whl dist/*.tar.gz dist/*.tgz dist/SHA256SUMS dist/sbom.spdx.json
+      - uses: actions/upload-artifact@v7
+        with:
+          name: packages
+          path: |
+            dist
+            !dist/source
 
   images:
     name: image ${{ matrix.role }}
@@ -122,3 +96,55 @@ jobs:
           provenance: mode=max
           sbom: true
       - run: cosign sign --yes "${{ needs.packages.outputs.registry }}/metisfl-${{ matrix.role }}@${{ steps.build.outputs.digest }}"
+
+  # This job comes last, so that nobody can install a chart whose images do not exist.
+  publish:
+    name: charts and the release's page
+    needs: [packages, images]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write # the release's page
+      packages: write
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          name: packages
+          path: dist
+      - uses: azure/setup-helm@v5
+      - uses: sigstore/cosign-installer@v3
+      - uses: docker/login-action@v4
+        with:
+          registry: ghcr.io
+          username: ${{ github.actor }}
+          password: ${{ secrets.GITHUB_TOKEN }}
+      - name: Publish and sign the charts
+        env:
+          CHARTS: ${{ needs.packages.outputs.registry }}/charts
+        run: |
+          for chart in dist/*.tgz; do
+            digest=$(helm push "$chart" "oci://$CHARTS" 2>&1 | tee /dev/stderr | sed -n 's/^Digest: //p')
+            name=$(helm show chart "$chart" | sed -n 's/^name: //p')
+            cosign sign --yes "$CHARTS/$name@$digest"
+          done
+      - name: Write the release's page
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
+          REGISTRY: ${{ needs.packages.outputs.registry }}
+          VERSION: ${{ needs.packages.outputs.version }}
+        run: |
+          pages="https://github.com/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+          cat > notes.md <<END
+          Install the operator:
+
+              helm install metisfl oci://$REGISTRY/charts/metisfl --version $VERSION --namespace metisfl-system --create-namespace
+
+          Train on one machine, or join a federation from a site:
+
+              pip install "metisfl-operator[local] @ $pages/metisfl_operator-$VERSION-py3-none-any.whl"
+              pip install "metisfl-operator[learner] @ $pages/metisfl_operator-$VERSION-py3-none-any.whl"
+          END
+          gh release create "$GITHUB_REF_NAME" --verify-tag --title "$VERSION" --notes-file notes.md --generate-notes \
+            dist/*.whl dist/*.tar.gz dist/*.tgz dist/SHA256SUMS dist/sbom.spdx.json
