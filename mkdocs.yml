@@ -126,6 +126,7 @@ nav:
       - Benchmarks: measurements/benchmarks.md
       - Private statistics and metrics: measurements/private-statistics.md
       - Speed of features: measurements/speed.md
+      - The operator: measurements/operator.md
       - Accuracy: measurements/accuracy.md
       - Slow network links: measurements/slow-lines.md
       - Analyses against the libraries: measurements/analyses.md

@@ -34,8 +34,11 @@ parameters: {}
 sourceConfigMap: ""
 
 image:
-  # Learner image, as built by `make images`, or your own image based on it.
-  name: localhost/metisfl-learner:dev
+  # Where the image `metisfl-learner` is, such as `registry.example/team`. Its tag is the chart's version. If empty, the
+  # chart uses the image that `make images` loads into a local cluster.
+  registry: ""
+  # Full name of the learner image, or of your own image based on it. It takes precedence over `registry`.
+  name: ""
   # Pull policy: `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
   # Secrets for pulling the image, as `[{name: …}]`, in the release's namespace.
@@ -96,6 +99,10 @@ volumes: []
 volumeMounts: []
 # Annotations for the pods.
 podAnnotations: {}
+# Labels for all objects. Volume claims keep those of the first installation.
+commonLabels: {}
+# Annotations for the same objects.
+commonAnnotations: {}
 # Labels for the pods.
 podLabels: {}
 # Labels that a node must have to run learners.

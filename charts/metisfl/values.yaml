@@ -13,16 +13,43 @@ crds:
   keep: true
 
 images:
-  # Operator image, as built by `make images`.
-  operator: localhost/metisfl-operator:dev
-  # Controller image for Federations that do not set `controller.image`.
-  controller: localhost/metisfl-controller:dev
-  # Learner image for learner groups that do not set `image`.
-  learner: localhost/metisfl-learner:dev
+  # Where the images `metisfl-operator`, `metisfl-controller` and `metisfl-learner` are, such as `registry.example/team`.
+  # If empty, the chart uses the images that `make images` loads into a local cluster.
+  registry: ""
+  # Tag of the three images. By default, the chart's version, or `dev` without a registry.
+  tag: ""
+  # Full name of the operator image. It takes precedence over `registry` and `tag`, and does not follow the chart.
+  operator: ""
+  # Full name of the controller image, for Federations that do not set `controller.image`.
+  controller: ""
+  # Full name of the learner image, for learner groups that do not set `image`.
+  learner: ""
   # Pull policy for all three images: `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
-  # Secrets for pulling the operator image, as `[{name: …}]`, in the release's namespace.
+  # Secrets for pulling the images, as `[{name: …}]`, in the release's namespace.
   pullSecrets: []
+  # Copy these credentials into the namespace of each federation, for its pods. Whoever may read Secrets there can then
+  # read them.
+  sharePullSecrets: true
+
+federations:
+  # When federations that have started get new images and pod settings. `OnRequest`: when their owner asks for them.
+  # `Immediate`: with each upgrade of the operator, which then restarts their pods.
+  upgrade: OnRequest
+  # Start federations only after Kueue has admitted them. Those that name no queue wait.
+  requireQueue: false
+  # Labels that are copied from each Federation to all of its objects, such as `[cost-centre, example.org/*]`.
+  inheritedLabels: []
+  # Annotations that are copied in the same way.
+  inheritedAnnotations: []
+
+# Labels for all objects of the chart and of all federations.
+commonLabels: {}
+# Annotations for the same objects.
+commonAnnotations: {}
+
+# Number of the operator's pods. They elect a leader, and the others take over if it fails.
+replicas: 1
 
 # Log format of the operator and of the pods that it creates: `json` or `text`.
 logFormat: json
@@ -110,7 +137,7 @@ dashboards:
     # Labels of the Grafana objects that get the dashboards. If empty, all get them.
     instanceLabels: {}
 
-# Resource requests and limits of the operator.
+# Resource requests and limits of the operator. The limit is enough for 1,000 federations (docs/measurements/operator.md).
 resources:
   requests: {cpu: 50m, memory: 128Mi}
   limits: {memory: 512Mi}
@@ -123,7 +150,7 @@ podLabels: {}
 nodeSelector: {}
 # Node taints that the operator tolerates.
 tolerations: []
-# Affinity rules for scheduling the operator.
+# Affinity rules for scheduling the operator. By default, its replicas prefer different nodes.
 affinity: {}
 # PriorityClass of the operator's pod.
 priorityClassName: ""

@@ -351,6 +351,29 @@ class OperatorVariable(Variable):
         "none: no NetworkPolicies",
     )
     LOG_FORMAT = "METISFL_LOG_FORMAT", "`json` or `text`, for controllers and learners", "`json`"
+    PULL_SECRETS_DIR = (
+        "METISFL_PULL_SECRETS_DIR",
+        "folder with `*.json` files in the format of `.dockerconfigjson`, which the operator copies for the pods of "
+        "federations",
+        "none",
+    )
+    UPGRADE = (
+        "METISFL_UPGRADE",
+        "when federations that have started get new images and pod settings: `OnRequest` or `Immediate`",
+        "`OnRequest`",
+    )
+    REQUIRE_QUEUE = "METISFL_REQUIRE_QUEUE", "`true`: federations only start in a queue of Kueue", "`false`"
+    METADATA = (
+        "METISFL_METADATA",
+        "JSON object with `labels` and `annotations` for all objects, and with `inheritedLabels` and "
+        "`inheritedAnnotations`, the patterns of those to copy from each Federation",
+        "none",
+    )
+    LEASE = (
+        "METISFL_LEASE",
+        "the Lease with which replicas elect a leader: `NAMESPACE/NAME`, or `NAME` in the pod's namespace",
+        "none: no election",
+    )
 
 
 def inherited(environment: Mapping[str, str], kept: Container[str]) -> dict[str, str]:

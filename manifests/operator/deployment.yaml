@@ -67,6 +67,14 @@ spec:
           value: ''
         - name: METISFL_METRICS_PORT
           value: '8082'
+        - name: METISFL_LEASE
+          value: metisfl
+        - name: METISFL_UPGRADE
+          value: OnRequest
+        - name: METISFL_REQUIRE_QUEUE
+          value: 'false'
+        - name: METISFL_METADATA
+          value: '{"annotations":{},"inheritedAnnotations":[],"inheritedLabels":[],"labels":{}}'
         - name: METISFL_NETWORK_POLICIES
           value: '{"controllerEgress":[],"dnsPorts":[53],"httpFrom":[{"namespaceSelector":{},"podSelector":{"matchLabels":{"app.kubernetes.io/name":"prometheus"}}}]}'
         ports:

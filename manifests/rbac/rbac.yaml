@@ -12,6 +12,54 @@ metadata:
     app.kubernetes.io/version: 0.4.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: metisfl-leader
+  namespace: metisfl-system
+  labels:
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/part-of: metisfl
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: 0.4.0
+rules:
+- apiGroups:
+  - coordination.k8s.io
+  resources:
+  - leases
+  verbs:
+  - create
+- apiGroups:
+  - coordination.k8s.io
+  resources:
+  - leases
+  resourceNames:
+  - metisfl
+  verbs:
+  - get
+  - patch
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: metisfl-leader
+  namespace: metisfl-system
+  labels:
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/part-of: metisfl
+    app.kubernetes.io/component: operator
+    app.kubernetes.io/version: 0.4.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: metisfl-leader
+subjects:
+- kind: ServiceAccount
+  name: metisfl
+  namespace: metisfl-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: metisfl
@@ -76,6 +124,7 @@ rules:
   verbs:
   - get
   - list
+  - watch
   - create
   - patch
   - delete
@@ -162,6 +211,8 @@ rules:
   - workloads
   verbs:
   - get
+  - list
+  - watch
   - create
   - patch
   - delete

@@ -17,6 +17,9 @@ MOVED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "tlsroutes": ("gateway.networking.k8s.io", ("v1", "v1alpha3", "v1alpha2")),
 }
 
+NEWER_FIELDS: Mapping[str, Mapping[str, int]] = {"PodDisruptionBudget": {"unhealthyPodEvictionPolicy": 27}}
+"""By kind: fields of the spec, with the first minor version of Kubernetes that has them. Earlier ones refuse them."""
+
 
 @dataclass
 class ApiVersions:
@@ -41,3 +44,12 @@ class ApiVersions:
 def plurals(answer: Mapping[str, Any]) -> set[str]:
     """Names of the resources in an APIResourceList."""
     return {str(resource["name"]) for resource in answer.get("resources", [])}
+
+
+def without_newer_fields(manifest: dict[str, Any], minor_version: int) -> dict[str, Any]:
+    """An object or a patch without the fields that this version of Kubernetes does not have."""
+    if "spec" not in manifest:
+        return manifest
+    since = NEWER_FIELDS.get(manifest["kind"], {})
+    spec = {name: value for name, value in manifest["spec"].items() if since.get(name, 0) <= minor_version}
+    return {**manifest, "spec": spec}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
@@ -16,13 +16,15 @@ from kubernetes.client.exceptions import ApiException
 from kubernetes.dynamic import DynamicClient
 
 from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
-from metisfl_operator.api_versions import MOVED, ApiVersions, plurals
+from metisfl_operator.api_versions import MOVED, NEWER_FIELDS, ApiVersions, plurals, without_newer_fields
 from metisfl_operator.names import FIELD_MANAGER
 from metisfl_operator.resources.metadata import Manifest
 
 CONNECT_SECONDS, READ_SECONDS = 5, 20
 _TIMEOUT = (CONNECT_SECONDS, READ_SECONDS)
 _LOG_BYTES = 1 << 20
+PAGE_SIZE = 500
+"""Objects in one response to a list. It limits the memory that the response needs."""
 
 # Defined here, because discovery takes time at startup and needs a cache that can become outdated.
 _COLLECTIONS = {
@@ -40,6 +42,7 @@ _COLLECTIONS = {
     "Certificate": ("apis/cert-manager.io/v1", "certificates"),
     "TLSRoute": ("apis/gateway.networking.k8s.io/v1", "tlsroutes"),
     "PriorityClass": ("apis/scheduling.k8s.io/v1", "priorityclasses"),
+    "Lease": ("apis/coordination.k8s.io/v1", "leases"),
     "Workload": ("apis/kueue.x-k8s.io/v1beta2", "workloads"),
     "ResourceFlavor": ("apis/kueue.x-k8s.io/v1beta2", "resourceflavors"),
     "WorkloadPriorityClass": ("apis/kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
@@ -81,6 +84,10 @@ class Kube(Protocol):
         """Like `list`, but the result is current, and includes objects that the operator does not manage."""
         ...
 
+    def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterable[Manifest]:
+        """Like `search`, but it requests one page of objects at a time."""
+        ...
+
     def log(self, namespace: str, pod: str, query: Mapping[str, str]) -> bytes: ...
 
     def apply(self, manifest: Manifest) -> Manifest: ...
@@ -99,6 +106,8 @@ class KubeClient:
     """Implements `Kube` with the official client."""
 
     dynamic: DynamicClient
+    may_write: Callable[[], bool] = lambda: True
+    """Asked before each write, because a replica can lose its leadership during a pass."""
 
     @classmethod
     def connect(cls) -> KubeClient:
@@ -133,13 +142,23 @@ class KubeClient:
 
     def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
         """An empty namespace means all namespaces. Returns nothing if the server does not have this kind."""
+        return [*self.scan(kind, namespace, labels, fields)]
+
+    def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterator[Manifest]:
         if not self._serves(kind):
-            return []
-        answer = self._call(
-            "get", self._path(kind, namespace), label_selector=labels or None, field_selector=fields or None
-        )
-        items: list[Manifest] = answer["items"]
-        return items
+            return
+        query = {"label_selector": labels or None, "field_selector": fields or None, "limit": PAGE_SIZE}
+        while True:
+            try:
+                page = self._call("get", self._path(kind, namespace), **query)
+            except KubeError as error:
+                if error.code == 404:
+                    return
+                raise
+            yield from page["items"]
+            if not page["metadata"].get("continue"):
+                return
+            query["_continue"] = page["metadata"]["continue"]
 
     def search(self, kind: str, namespace: str, labels: str) -> Sequence[Manifest]:
         return self.list(kind, namespace, labels)
@@ -202,6 +221,10 @@ class KubeClient:
     def _versions(self) -> ApiVersions:
         return ApiVersions(self._resources)
 
+    @cached_property
+    def _minor_version(self) -> int:
+        return int(self._call("get", "/version")["gitVersion"].split(".")[1])
+
     def _resources(self, version: str) -> set[str]:
         try:
             return plurals(self._call("get", f"/apis/{version}"))
@@ -224,7 +247,10 @@ class KubeClient:
         return version
 
     def _served(self, manifest: Manifest) -> Manifest:
+        """The manifest in a form that this server accepts."""
         kind = manifest["kind"]
+        if kind in NEWER_FIELDS:
+            manifest = without_newer_fields(manifest, self._minor_version)
         return {**manifest, "apiVersion": self._version(kind)} if _COLLECTIONS[kind][1] in MOVED else manifest
 
     def _path(self, kind: str, namespace: str, *rest: str) -> str:
@@ -235,6 +261,8 @@ class KubeClient:
         return "/" + "/".join((prefix, *scope, plural, *rest))
 
     def _call(self, method: str, path: str, **parameters: Any) -> Manifest:
+        if method != "get" and not self.may_write():
+            raise KubeError(0, "this replica of the operator is not the leader")
         with _translated_errors():
             answer: Manifest = self.dynamic.request(
                 method, path, serializer=_plain, _request_timeout=_TIMEOUT, **parameters

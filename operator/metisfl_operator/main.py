@@ -1,4 +1,4 @@
-"""The handlers that kopf calls. Each only determines which federation to reconcile.
+"""The handlers that kopf calls. They pass the events of its watches to the cache, whose changes cause passes.
 
 kopf run -m metisfl_operator.main --standalone --all-namespaces --liveness=http://0.0.0.0:8080/healthz
 """
@@ -7,30 +7,31 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Mapping
 from typing import Any
 
 import kopf
 
-from metisfl.spec import API_GROUP, API_VERSION, PLURAL
-from metisfl_operator.names import FIELD_MANAGER, LABEL_FEDERATION, LABEL_MANAGED_BY
-from metisfl_operator.queue import Key
-from metisfl_operator.reconcile.reconciler import InvalidFederationError, is_ours
-from metisfl_operator.resync import STALE_SECONDS, WatchedFederation, watched
+from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
+from metisfl_operator.kube import PAGE_SIZE
+from metisfl_operator.kueue.workload import KUEUE, WORKLOAD
+from metisfl_operator.object_cache import SELECTORS
+from metisfl_operator.resync import STALE_SECONDS
 from metisfl_operator.runtime import Runtime
 from metisfl_operator.settings import Settings
-from metisfl_operator.storage import SpecDigestStorage
 
-FEDERATIONS = (API_GROUP, API_VERSION, PLURAL)
-CHILDREN = (
-    ("apps", "v1", "statefulsets"),
-    ("", "v1", "services"),
-    ("", "v1", "configmaps"),
-    ("", "v1", "persistentvolumeclaims"),
-    ("", "v1", "pods"),
-)
-OURS = {LABEL_MANAGED_BY: FIELD_MANAGER}
-RETRY_SECONDS = 10.0
+WATCHED = {
+    KIND: (API_GROUP, API_VERSION, PLURAL),
+    "StatefulSet": ("apps", "v1", "statefulsets"),
+    "Service": ("", "v1", "services"),
+    "ConfigMap": ("", "v1", "configmaps"),
+    "Secret": ("", "v1", "secrets"),
+    "PersistentVolumeClaim": ("", "v1", "persistentvolumeclaims"),
+    "Pod": ("", "v1", "pods"),
+    "NetworkPolicy": ("networking.k8s.io", "v1", "networkpolicies"),
+    "Ingress": ("networking.k8s.io", "v1", "ingresses"),
+    WORKLOAD: (KUEUE, "v1beta2", "workloads"),
+}
+"""The kinds whose API version depends on the cluster are listed instead (`resync`)."""
 
 
 @kopf.on.login()
@@ -44,13 +45,21 @@ def login(**kwargs: Any) -> kopf.ConnectionInfo | None:
 CHATTY_LOGGERS = ("kopf.objects", "kopf.activities.probe", "aiohttp.access", "httpx")
 
 
+def _is_needed(record: logging.LogRecord) -> bool:
+    """kopf warns of a kind that the cluster does not have, but Kueue is optional."""
+    message = record.getMessage()
+    return not message.startswith("Unresolved resources") or PLURAL in message
+
+
 @kopf.on.startup(errors=kopf.ErrorsMode.PERMANENT)
-async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, federations: kopf.Index, **_: Any) -> None:
+async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, **_: Any) -> None:
     for name in CHATTY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
+    logging.getLogger("kopf._core.reactor.observation").addFilter(_is_needed)
     chosen = Settings.from_environment(os.environ)
-    settings.persistence.progress_storage = kopf.AnnotationsProgressStorage(prefix=API_GROUP)
-    settings.persistence.diffbase_storage = SpecDigestStorage()
+    settings.watching.chunk_size = PAGE_SIZE
+    # kopf holds each object in memory for this long after its event, and at the start, all objects have one.
+    settings.queueing.idle_timeout = 0.1
     settings.watching.server_timeout = 240
     settings.watching.client_timeout = 300
     settings.watching.connect_timeout = 10
@@ -58,9 +67,10 @@ async def start(settings: kopf.OperatorSettings, memo: kopf.Memo, federations: k
     settings.networking.request_timeout = 30
     settings.posting.enabled = False  # the reconciler tells what happened, once, in words of its own
     settings.scanning.disabled = bool(chosen.namespaces)  # only the whole cluster lets itself be looked over
-    for child in CHILDREN:
-        settings.watching.label_selectors[child] = f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"
-    memo.runtime = Runtime.create(chosen, lambda: _latest(federations))
+    for kind, resource in WATCHED.items():
+        if SELECTORS[kind]:
+            settings.watching.label_selectors[resource] = SELECTORS[kind]
+    memo.runtime = Runtime.create(chosen)
     memo.runtime.start()
 
 
@@ -79,45 +89,19 @@ def watch_lag(memo: kopf.Memo, **_: Any) -> float:
     return lag
 
 
-@kopf.index(*FEDERATIONS)
-def federations(namespace: str, name: str, body: kopf.Body, **_: Any) -> Mapping[Key, WatchedFederation]:
-    return {(namespace, name): watched(body)}
+@kopf.on.probe(id="leader")
+def leader(memo: kopf.Memo, **_: Any) -> bool:
+    """Fails the probes if this replica can never become the leader."""
+    runtime: Runtime = memo.runtime
+    if runtime.leadership and runtime.leadership.refusal:
+        raise kopf.PermanentError(runtime.leadership.refusal)
+    return runtime.leads()
 
 
-def _is_ours(body: kopf.Body, **_: Any) -> bool:
-    """kopf writes its annotations only on objects that a handler is for."""
-    return is_ours(dict(body))
+async def object_changed(event: kopf.RawEvent, memo: kopf.Memo, **_: Any) -> None:
+    """Asynchronous, because kopf would run another function in a thread."""
+    memo.runtime.receive(event)
 
 
-@kopf.on.resume(*FEDERATIONS, when=_is_ours)
-@kopf.on.create(*FEDERATIONS, when=_is_ours)
-@kopf.on.update(*FEDERATIONS, field="spec", when=_is_ours)
-async def spec_changed(namespace: str, name: str, memo: kopf.Memo, **_: Any) -> None:
-    try:
-        await memo.runtime.queue.run((namespace, name))
-    except InvalidFederationError as error:
-        raise kopf.PermanentError(str(error)) from error
-    except Exception as error:
-        raise kopf.TemporaryError(str(error), delay=RETRY_SECONDS) from error
-
-
-@kopf.on.event(*FEDERATIONS)
-async def federation_seen(event: kopf.RawEvent, memo: kopf.Memo, **_: Any) -> None:
-    memo.runtime.cache.receive(event)
-
-
-async def child_changed(
-    event: kopf.RawEvent, namespace: str, labels: Mapping[str, str], memo: kopf.Memo, **_: Any
-) -> None:
-    """Asynchronous, because kopf runs other functions in threads, and the queue belongs to the event loop."""
-    memo.runtime.cache.receive(event)
-    if LABEL_FEDERATION in labels:
-        memo.runtime.queue.request((namespace, labels[LABEL_FEDERATION]))
-
-
-for _child in CHILDREN:
-    kopf.on.event(*_child, labels=OURS)(child_changed)
-
-
-def _latest(index: kopf.Index) -> dict[Key, WatchedFederation]:
-    return {key: next(iter(values)) for key, values in index.items() if len(values)}
+for _resource in WATCHED.values():
+    kopf.on.event(*_resource)(object_changed)

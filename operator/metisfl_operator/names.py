@@ -51,6 +51,11 @@ def root_secret(federation: str) -> str:
     return f"{federation}-ca"
 
 
+def pull_secret(federation: str) -> str:
+    """The Secret with the operator's credentials for the default images."""
+    return f"{federation}--pull"
+
+
 def issuer_secret(federation: str, tls: TlsSpec) -> str:
     """The Secret with the authority that signs learners' certificates."""
     return tls.secret.client_issuer if tls.secret else f"{federation}-client-issuer"

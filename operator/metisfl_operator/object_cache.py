@@ -1,8 +1,7 @@
 """Keeps the objects of all federations in memory, so that reconciling needs few requests to the API server.
 
-The cache is updated by the events of kopf's watches, by responses to the operator's own writes, and by listing
-everything once a minute (`resync`). The latter also finds changes that a watch has missed, and covers kinds without a
-watch.
+The cache is updated by the events of kopf's watches, by responses to the operator's own writes, and by lists
+(`resync`). Lists find changes that a watch has missed, and cover kinds without a watch.
 """
 
 from __future__ import annotations
@@ -10,25 +9,31 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from threading import Lock
+from threading import Lock, RLock
 from typing import Any
 
 from metisfl.spec import KIND
 from metisfl_operator.kube import Kube
-from metisfl_operator.names import FIELD_MANAGER, LABEL_MANAGED_BY
+from metisfl_operator.kueue.workload import WORKLOAD
+from metisfl_operator.names import FIELD_MANAGER, LABEL_FEDERATION, LABEL_MANAGED_BY
+from metisfl_operator.object_store import ObjectStore, name_of
 from metisfl_operator.reconcile.observe import OWNED_KINDS
 from metisfl_operator.resources.metadata import Manifest
 
-KINDS = (*OWNED_KINDS, "Pod")
-OURS = f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"
+SELECTORS = {
+    **dict.fromkeys((*OWNED_KINDS, "Pod"), f"{LABEL_MANAGED_BY}={FIELD_MANAGER}"),
+    KIND: "",
+    WORKLOAD: LABEL_FEDERATION,
+}
+"""By kind: the label that the objects in the cache have."""
+
+FOREIGN_SECONDS = 60.0
+"""Other objects, such as the user's Secrets, are not watched. After this time, they are requested again."""
 
 EVENT_SECONDS = 15.0
 """Events are not watched. After this time, those of a namespace are listed again."""
 
 _SCHEDULING = ("nodeName", "schedulerName", "schedulingGates")
-
-_Scope = tuple[str, str]
-"""Kind and namespace."""
 
 
 @dataclass
@@ -39,24 +44,40 @@ class ObjectCache:
     namespaces: tuple[str, ...] = ()
     """The namespaces that the operator watches; empty for all."""
     monotonic: Callable[[], float] = time.monotonic
-    _held: dict[_Scope, dict[str, Manifest]] = field(default_factory=dict, init=False)
+    on_change: Callable[[Manifest | None, Manifest | None], None] = lambda _before, _after: None
+    """Called in any thread, with an object before and after a change; None if it did or does not exist."""
+    watched: set[str] = field(default_factory=set, init=False)
+    """Kinds whose watch has reported an event."""
+    _stores: dict[str, ObjectStore] = field(
+        default_factory=lambda: {kind: ObjectStore() for kind in SELECTORS}, init=False
+    )
+    _foreign: dict[tuple[str, str, str], tuple[float, Manifest]] = field(default_factory=dict, init=False)
+    _deleted: set[str] = field(default_factory=set, init=False)
+    """UIDs of the objects that were deleted since the last list began, which may still contain them."""
     _complete: set[str] = field(default_factory=set, init=False)
     """Kinds that have been listed."""
     _events: dict[tuple[str, str], tuple[float, Sequence[Manifest]]] = field(default_factory=dict, init=False)
-    _lock: Lock = field(default_factory=Lock, init=False)
+    _lock: RLock = field(default_factory=RLock, init=False)
     _listing: Lock = field(default_factory=Lock, init=False)
 
     # ---- what keeps it up to date
 
-    def refresh(self) -> None:
-        """List all objects again. Raises KubeError."""
-        for kind in KINDS:
+    def refresh(self, kinds: Iterable[str] = SELECTORS) -> None:
+        """List the objects again. Raises KubeError."""
+        with self._lock:
+            self._foreign = {key: each for key, each in self._foreign.items() if self.monotonic() < each[0]}
+        for kind in kinds:
             with self._listing:
                 self._list_again(kind)
+
+    def invalidate(self) -> None:
+        """List each kind again before `list` next answers for it."""
+        self._complete = set()
 
     def receive(self, event: Mapping[str, Any]) -> None:
         """Handle an event of a watch: its type and object."""
         found = dict(event["object"])
+        self.watched.add(found["kind"])
         if event["type"] == "DELETED":
             self._forget(found)
         else:
@@ -65,40 +86,42 @@ class ObjectCache:
     # ---- answered from memory
 
     def peek(self, kind: str, namespace: str, name: str) -> Manifest | None:
-        """Unknown objects are requested from the server, and then cached until the next `refresh`."""
+        """Unknown objects are requested from the server."""
         with self._lock:
-            found = self._held.get((kind, namespace), {}).get(name)
-        if found is None and (found := self.server.get(kind, namespace, name)):
-            self._keep(kind, found)
-        return found
+            if found := self._stores[kind].get((namespace, name)):
+                return found
+            if (foreign := self._foreign.get((kind, namespace, name))) and self.monotonic() < foreign[0]:
+                return foreign[1]
+        found = self.server.get(kind, namespace, name)
+        return found and self._keep(kind, found)
 
     def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
-        if kind not in KINDS:
+        if kind not in SELECTORS:
             return [*self._recent_events(kind, namespace, labels, fields)]
         if kind not in self._complete:
             with self._listing:  # only the first of many threads has to ask
                 if kind not in self._complete:
                     self._list_again(kind)
-        wanted = dict(label.split("=", 1) for label in labels.split(",") if label)
-        with self._lock:
-            held = [
-                found
-                for (of_kind, where), objects in self._held.items()
-                if of_kind == kind and namespace in ("", where)
-                for found in objects.values()
-            ]
-        return [found for found in held if wanted.items() <= found["metadata"].get("labels", {}).items()]
+        return [*self.known(kind, namespace, dict(label.split("=", 1) for label in labels.split(",") if label))]
 
-    # ---- passed on
+    def known(self, kind: str, namespace: str, labels: dict[str, str]) -> Sequence[Manifest]:
+        """Like `list`, but it never sends a request."""
+        with self._lock:
+            return self._stores[kind].select(namespace, labels)
 
     def serves(self, kind: str) -> bool:
-        return self.server.serves(kind)
+        return bool(self._stores.get(kind)) or self.server.serves(kind)
+
+    # ---- passed on
 
     def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
         return self.server.get(kind, namespace, name)
 
     def search(self, kind: str, namespace: str, labels: str) -> Sequence[Manifest]:
         return self.server.search(kind, namespace, labels)
+
+    def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterable[Manifest]:
+        return self.server.scan(kind, namespace, labels, fields)
 
     def log(self, namespace: str, pod: str, query: Mapping[str, str]) -> bytes:
         return self.server.log(namespace, pod, query)
@@ -122,44 +145,41 @@ class ObjectCache:
     # ---- memory
 
     def _keep(self, kind: str, found: Manifest) -> Manifest:
-        """Store an object, unless a newer version is known. Responses and events can arrive in any order."""
-        if kind in KINDS:
-            meta = found["metadata"]
-            with self._lock:
-                objects = self._held.setdefault((kind, meta["namespace"]), {})
-                known = objects.get(meta["name"])
-                if known is None or _version(known) <= _version(found):
-                    objects[meta["name"]] = _without_unused_fields(kind, found)
+        if kind not in SELECTORS:
+            return found
+        with self._lock:
+            if not _is_selected(kind, found):
+                self._foreign[kind, *name_of(found)] = self.monotonic() + FOREIGN_SECONDS, found
+            elif self._stores[kind].is_newer(found):
+                kept = _without_unused_fields(kind, found)
+                self.on_change(self._stores[kind].put(kept), kept)
         return found
 
     def _forget(self, found: Manifest) -> None:
-        meta = found["metadata"]
+        store, uid = self._stores[found["kind"]], found["metadata"]["uid"]
         with self._lock:
-            objects = self._held.get((found["kind"], meta["namespace"]), {})
-            known = objects.get(meta["name"])
-            if known is not None and known["metadata"]["uid"] == meta["uid"]:
-                del objects[meta["name"]]
+            self._deleted.add(uid)
+            known = store.get(name_of(found))
+            if known is not None and known["metadata"]["uid"] == uid:
+                self.on_change(store.pop(name_of(found)), None)
 
     def _list_again(self, kind: str) -> None:
+        # A list that began before `invalidate` must not count afterwards.
+        store, complete = self._stores[kind], self._complete
         with self._lock:
-            before = {scope: dict(objects) for scope, objects in self._held.items() if scope[0] == kind}
-        labels = "" if kind == KIND else OURS
-        found = [each for where in self.namespaces or ("",) for each in self.server.list(kind, where, labels)]
-        for each in found:
-            self._keep(kind, {**each, "kind": kind})
-        self._remove_deleted(before, {(each["metadata"]["namespace"], each["metadata"]["name"]) for each in found})
-        self._complete.add(kind)
-
-    def _remove_deleted(
-        self, before: Mapping[_Scope, Mapping[str, Manifest]], there: Iterable[tuple[str, str]]
-    ) -> None:
-        """Remove objects that were known before the list was made, are not in it, and have not changed since."""
-        there = frozenset(there)
+            unlisted = store.versions()
+            self._deleted.clear()
+        for namespace in self.namespaces or ("",):
+            for found in self.server.scan(kind, namespace, SELECTORS[kind]):
+                unlisted.pop(name_of(found), None)
+                with self._lock:
+                    if found["metadata"]["uid"] not in self._deleted:
+                        self._keep(kind, found)
         with self._lock:
-            for scope, objects in before.items():
-                for name, known in objects.items():
-                    if (scope[1], name) not in there and self._held[scope].get(name) is known:
-                        del self._held[scope][name]
+            # An object that has changed since the list began is newer than the list.
+            for name, _ in unlisted.items() & store.versions().items():
+                self.on_change(store.pop(name), None)
+        complete.add(kind)
 
     def _recent_events(self, kind: str, namespace: str, labels: str, fields: str) -> Sequence[Manifest]:
         asked, found = self._events.get((namespace, fields), (float("-inf"), ()))
@@ -169,8 +189,10 @@ class ObjectCache:
         return found
 
 
-def _version(manifest: Manifest) -> int:
-    return int(manifest["metadata"]["resourceVersion"])
+def _is_selected(kind: str, found: Manifest) -> bool:
+    key, _, value = SELECTORS[kind].partition("=")
+    labels = found["metadata"].get("labels", {})
+    return not key or (key in labels and value in ("", labels[key]))
 
 
 def _without_unused_fields(kind: str, found: Manifest) -> Manifest:
@@ -178,4 +200,6 @@ def _without_unused_fields(kind: str, found: Manifest) -> Manifest:
     meta = {key: value for key, value in found["metadata"].items() if key != "managedFields"}
     if kind == "Pod":
         found = {**found, "spec": {key: value for key, value in found.get("spec", {}).items() if key in _SCHEDULING}}
-    return {**found, "metadata": meta}
+    elif kind == WORKLOAD:
+        found = {}  # Its changes cause a pass, which reads it from the server.
+    return {**found, "kind": kind, "metadata": meta}

@@ -3,59 +3,106 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http.server import HTTPServer
+from typing import Any
 
 from prometheus_client import CollectorRegistry
 
+from metisfl.spec import KIND
 from metisfl_operator.controller_api import HttpControllerApi
 from metisfl_operator.kube import KubeClient
+from metisfl_operator.leadership import Leadership
+from metisfl_operator.lease import Lease
 from metisfl_operator.metrics import OperatorMetrics
 from metisfl_operator.object_cache import ObjectCache
+from metisfl_operator.object_store import name_of
 from metisfl_operator.queue import Key, ReconcileQueue
-from metisfl_operator.reconcile.reconciler import Reconciler
-from metisfl_operator.resync import Resync, WatchedFederation
+from metisfl_operator.reconcile.reconciler import InvalidFederationError, Reconciler
+from metisfl_operator.reconcile.schedule import QUIET_SECONDS
+from metisfl_operator.resources.metadata import Manifest
+from metisfl_operator.resync import Resync, WatchedFederation, watched
 from metisfl_operator.settings import Settings
+from metisfl_operator.triggers import affected
 
 
 @dataclass
 class Runtime:
-    """For handlers: `queue` reconciles federations, and `cache` receives events of watches."""
+    """The running operator. The handlers pass it the events of watches."""
 
     queue: ReconcileQueue
     cache: ObjectCache
+    index: dict[Key, WatchedFederation]
+    """The federations as their watch has reported them."""
     resync: Resync
     metrics: OperatorMetrics
     metrics_port: int
+    leads: Callable[[], bool]
+    leadership: Leadership | None
+    """None without an election."""
     _server: HTTPServer | None = field(default=None, init=False)
-    _task: asyncio.Task[None] | None = field(default=None, init=False)
+    _tasks: list[asyncio.Task[None]] = field(default_factory=list, init=False)
 
     @classmethod
-    def create(cls, settings: Settings, index: Callable[[], Mapping[Key, WatchedFederation]]) -> Runtime:
-        cache = ObjectCache(KubeClient.connect(), settings.namespaces)
+    def create(cls, settings: Settings) -> Runtime:
+        client, loop = KubeClient.connect(), asyncio.get_running_loop()
+        lease = _lease(client, settings)
+        leads = lease.is_held if lease else lambda: True
+        cache = ObjectCache(replace(client, may_write=leads), settings.namespaces)
+        index: dict[Key, WatchedFederation] = {}
         metrics = OperatorMetrics(CollectorRegistry())
         reconciler = Reconciler(cache, HttpControllerApi.create(), settings, on_refused_status=metrics.status_refused)
 
-        async def reconcile(key: Key) -> None:
-            # The client is synchronous. Each of its calls has a time limit, so the thread always returns.
-            with metrics.reconciling():
-                await asyncio.to_thread(reconciler.reconcile, *key)
+        async def reconcile(key: Key) -> float | None:
+            try:
+                # The client is synchronous. Each of its calls has a time limit, so the thread always returns.
+                with metrics.reconciling():
+                    return await asyncio.to_thread(reconciler.reconcile, *key)
+            except InvalidFederationError:
+                return QUIET_SECONDS
 
-        queue = ReconcileQueue(reconcile)
-        resync = Resync(index, queue.request, cache)
-        metrics.follow(index, resync.lag_seconds)
-        return cls(queue, cache, resync, metrics, settings.metrics_port)
+        def follow_change(before: Manifest | None, after: Manifest | None) -> None:
+            if before and not after and before["kind"] == KIND:
+                index.pop(name_of(before), None)
+            for key in affected(cache, before, after):
+                loop.call_soon_threadsafe(queue.request, key)
+
+        queue = ReconcileQueue(reconcile, can_wait=lambda key: key not in index or index[key].is_at_rest)
+        resync = Resync(index.copy, cache)
+        cache.on_change = follow_change
+        # Only the leader reports federations, so that sums over all replicas count each of them once.
+        metrics.follow(lambda: index.copy() if leads() else {}, resync.lag_seconds)
+        leadership = Leadership(lease, queue, cache) if lease else None
+        return cls(queue, cache, index, resync, metrics, settings.metrics_port, leads, leadership)
+
+    def receive(self, event: Mapping[str, Any]) -> None:
+        self.cache.receive(event)
+        if event["object"]["kind"] == KIND and event["type"] != "DELETED":
+            self.index[name_of(event["object"])] = watched(event["object"])
 
     def start(self) -> None:
         if self.metrics_port:
             self._server = self.metrics.serve(self.metrics_port)
-        self._task = asyncio.create_task(self.resync.run(), name="resync")
+        self._tasks = [asyncio.create_task(part.run()) for part in (self.resync, self.leadership) if part]
 
     async def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         if self._server is not None:
             await asyncio.to_thread(self._server.shutdown)
         await self.queue.close()
+        if self.leadership:
+            await self.leadership.resign()
+
+
+def _lease(client: KubeClient, settings: Settings) -> Lease | None:
+    if settings.lease is None:
+        return None
+    namespace, name = settings.lease
+    common = {"labels": settings.metadata.labels, "annotations": settings.metadata.annotations}
+    # A container that restarts has the same identity, so it does not wait for its own Lease to expire.
+    return Lease(client, {"namespace": namespace, "name": name, **common}, f"{socket.gethostname()}_{os.getpid()}")

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
+
+from pydantic import BaseModel, ConfigDict
+from pydantic.alias_generators import to_camel
 
 from metisfl.settings import SettingsError, SettingsReader
 from metisfl.variables import OperatorVariable as Variable
 
 USER = 10001
 PULL_POLICIES = ("Always", "IfNotPresent", "Never")
+_OWN_NAMESPACE = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 
 @dataclass(frozen=True)
@@ -46,6 +51,17 @@ class NetworkSettings:
         return cls(parts.get("httpFrom", ()), parts.get("controllerEgress", ()), parts.get("learnerEgress"), dns_ports)
 
 
+class MetadataSettings(BaseModel):
+    """Labels and annotations for the objects of all federations, and patterns of those to copy from each Federation."""
+
+    model_config = ConfigDict(alias_generator=to_camel, extra="forbid", frozen=True)
+
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    inherited_labels: tuple[str, ...] = ()
+    inherited_annotations: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True)
 class Settings:
     """Settings of the installation, which apply to all federations."""
@@ -63,6 +79,14 @@ class Settings:
     """None: federations get no NetworkPolicies."""
     run_as_user: int | None = USER
     """User and group of all pods; None if the platform sets them."""
+    pull_secrets: Path | None = None
+    """A folder with the credentials for the default images, as files in the format of .dockerconfigjson."""
+    upgrade_at_once: bool = False
+    """Whether federations that have started get new images and pod settings without a request."""
+    require_queue: bool = False
+    metadata: MetadataSettings = field(default_factory=MetadataSettings)
+    lease: tuple[str, str] | None = None
+    """Namespace and name of the Lease with which replicas elect their leader; None for no election."""
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> Settings:
@@ -79,6 +103,23 @@ class Settings:
             metrics_port=reader.integer(Variable.METRICS_PORT, 0, 65535) or 0,
             network=reader.parsed(Variable.NETWORK_POLICIES, None, NetworkSettings.parse, "a JSON object of lists"),
             namespaces=tuple(part for part in reader.text(Variable.NAMESPACES).split(",") if part),
+            pull_secrets=reader.path(Variable.PULL_SECRETS_DIR),
+            upgrade_at_once=reader.one_of(Variable.UPGRADE, "OnRequest", "OnRequest", "Immediate") == "Immediate",
+            require_queue=reader.flag(Variable.REQUIRE_QUEUE),
+            metadata=reader.parsed(
+                Variable.METADATA,
+                MetadataSettings(),
+                MetadataSettings.model_validate_json,
+                "a JSON object with labels, annotations, inheritedLabels or inheritedAnnotations",
+            ),
+            lease=reader.parsed(Variable.LEASE, None, _lease, "NAMESPACE/NAME, or NAME in a pod"),
         )
         reader.check()
         return settings
+
+
+def _lease(text: str) -> tuple[str, str]:
+    namespace, _, name = text.rpartition("/")
+    if not name or not (namespace or _OWN_NAMESPACE.exists()):
+        raise ValueError(text)
+    return namespace or _OWN_NAMESPACE.read_text(encoding="utf-8").strip(), name

@@ -14,6 +14,7 @@ from helm_python import Chart
 from helm_python.chart import lint
 from helm_python.errors import HelmError
 
+from metisfl import __version__
 from metisfl_driver.cluster.crd import crd
 from metisfl_operator.settings import Settings as OperatorSettings
 from tests.unit.operator.pod_security import violations
@@ -27,6 +28,10 @@ CUSTOM: dict[str, Any] = {
     "namespaces": ["team-a", "team-b"],
     "crds": {"keep": False},
     "images": {"operator": "registry.example/op:1", "pullPolicy": "Always", "pullSecrets": [{"name": "pull"}]},
+    "replicas": 2,
+    "commonLabels": {"cost-centre": "4711"},
+    "commonAnnotations": {"contact": "a: b"},
+    "federations": {"upgrade": "Immediate", "requireQueue": True, "inheritedLabels": ["example.org/*"]},
     "logFormat": "text",
     "networkPolicies": {"restrictLearnerEgress": True, "learnerEgress": [{"ports": [{"port": 5432}]}]},
     "metrics": {"monitor": {"enabled": True, "kind": "ServiceMonitor", "labels": {"h": "i"}}},
@@ -102,9 +107,7 @@ def test_user_and_group_can_be_left_to_the_platform(render: Render) -> None:
     for values, user in (({}, 10001), ({"runAsUser": 2000}, 2000), ({"runAsUser": None}, None)):
         pod = one(render(**values), "Deployment")["spec"]["template"]["spec"]
         assert pod["securityContext"].get("runAsUser") == pod["securityContext"].get("runAsGroup") == user
-        (container,) = pod["containers"]
-        environment = {entry["name"]: entry.get("value", "") for entry in container["env"]}
-        assert OperatorSettings.from_environment(environment).run_as_user == user
+        assert OperatorSettings.from_environment(environment(render(**values))).run_as_user == user
 
 
 def test_no_permission_is_given_by_wildcard(render: Render) -> None:
@@ -114,17 +117,27 @@ def test_no_permission_is_given_by_wildcard(render: Render) -> None:
         assert "*" not in rule["apiGroups"] + rule["resources"] + rule["verbs"]
 
 
-def test_the_operator_cannot_watch_secrets_or_delete_volumes(render: Render) -> None:
+def test_the_operator_cannot_delete_pods_or_volumes(render: Render) -> None:
     rules = one([m for m in render() if m["metadata"]["name"] == "metisfl"], "ClusterRole")["rules"]
     granted = {(resource, verb) for rule in rules for resource in rule["resources"] for verb in rule["verbs"]}
-    assert {verb for resource, verb in granted if resource == "secrets"} == {"get", "list", "create", "patch", "delete"}
+    assert {verb for resource, verb in granted if resource == "secrets"} == {
+        "get",
+        "list",
+        "watch",
+        "create",
+        "patch",
+        "delete",
+    }
     assert ("persistentvolumeclaims", "delete") not in granted
     assert ("pods", "delete") not in granted
 
 
 def test_named_namespaces_get_roles_and_no_cluster_role(render: Render) -> None:
     objects = render(namespaces=["team-a", "team-b"], rbac={"aggregate": False})
-    assert {m["metadata"]["namespace"] for m in objects if m["kind"] in ("Role", "RoleBinding")} == {"team-a", "team-b"}
+    roles = {
+        (m["metadata"]["namespace"], m["metadata"]["name"]) for m in objects if m["kind"] in ("Role", "RoleBinding")
+    }
+    assert {namespace for namespace, name in roles if name != "metisfl-leader"} == {"team-a", "team-b"}
     assert not [m for m in objects if m["kind"] in ("ClusterRole", "ClusterRoleBinding")]
     (container,) = operator_pod(objects)["containers"]
     assert [arg for arg in container["args"] if "namespace" in arg] == ["--namespace=team-a", "--namespace=team-b"]
@@ -158,7 +171,8 @@ def test_labels_of_the_chart_are_not_set_twice(render: Render) -> None:
     "values",
     [
         {"imagse": {}},
-        {"images": {"operator": ""}},
+        {"images": {"operator": " "}},
+        {"federations": {"upgrade": "Never"}},
         {"images": {"pullPolicy": "Sometimes"}},
         {"logFormat": "xml"},
         {"namespaces": "team-a"},
@@ -200,7 +214,53 @@ def test_the_readme_tells_of_these_values(root: Path) -> None:
 
 def environment(objects: list[dict[str, Any]]) -> dict[str, str]:
     (container,) = operator_pod(objects)["containers"]
-    return {entry["name"]: entry["value"] for entry in container["env"]}
+    found = {entry["name"]: entry["value"] for entry in container["env"]}
+    # Only a pod knows its namespace.
+    return found | {"METISFL_LEASE": f"metisfl-system/{found['METISFL_LEASE']}"}
+
+
+@pytest.mark.parametrize(
+    ("images", "expected"),
+    [
+        ({}, "localhost/metisfl-ROLE:dev"),
+        ({"registry": "example.test/a/"}, f"example.test/a/metisfl-ROLE:{__version__}"),
+        ({"registry": "example.test", "tag": "1.0"}, "example.test/metisfl-ROLE:1.0"),
+        (
+            {"registry": "example.test", "learner": "localhost/metisfl-learner:dev"},
+            f"example.test/metisfl-ROLE:{__version__}",
+        ),
+        ({"registry": "a", "operator": "operator:1", "controller": "controller:1", "learner": "learner:1"}, "ROLE:1"),
+    ],
+)
+def test_images_follow_the_chart_unless_they_are_named(render: Render, images: dict[str, str], expected: str) -> None:
+    objects = render(images=images, crds={"enabled": False})
+    assert operator_pod(objects)["containers"][0]["image"] == expected.replace("ROLE", "operator")
+    for role in ("controller", "learner"):
+        assert environment(objects)[f"METISFL_{role.upper()}_IMAGE"] == expected.replace("ROLE", role)
+
+
+def test_common_labels_and_annotations_are_on_every_object(render: Render) -> None:
+    objects = [*render(**CUSTOM), *render(**CUSTOM | {"namespaces": [], "crds": {}})]
+    for each in (*objects, *(m["spec"]["template"] for m in objects if m["kind"] == "Deployment")):
+        assert each["metadata"]["labels"]["cost-centre"] == "4711", each["metadata"]
+        assert each["metadata"]["annotations"]["contact"] == "a: b", each["metadata"]
+
+
+def test_the_values_for_federations_reach_the_operator(render: Render) -> None:
+    objects = render(**CUSTOM)
+    found = OperatorSettings.from_environment(environment(objects))
+    assert (found.upgrade_at_once, found.require_queue) == (True, True)
+    assert (found.metadata.labels, found.metadata.inherited_labels) == ({"cost-centre": "4711"}, ("example.org/*",))
+    assert str(found.pull_secrets) == operator_pod(objects)["containers"][0]["volumeMounts"][-1]["mountPath"]
+    private = render(images={**CUSTOM["images"], "sharePullSecrets": False})
+    assert OperatorSettings.from_environment(environment(private)).pull_secrets is None
+
+
+def test_replicas_prefer_different_nodes(render: Render) -> None:
+    deployment = one(render(replicas=2), "Deployment")
+    kubernetes_validate.validate(deployment, FEW[-1], strict=True)
+    assert deployment["spec"]["replicas"] == 2
+    assert "podAntiAffinity" in deployment["spec"]["template"]["spec"]["affinity"]
 
 
 def test_the_operator_understands_its_settings(render: Render) -> None:

@@ -22,6 +22,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from metisfl import __version__
+
 # These modules are a program of their own, not part of the distribution.
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "hack"))
 
@@ -354,10 +356,19 @@ def test_images_are_named_for_the_registry_that_they_are_pushed_to() -> None:
     hack = script("images")
     names = {role: hack.image_name(role, "registry.example:5000/team/", "1.2.0") for role in hack.ROLES}
     assert names["operator"] == "registry.example:5000/team/metisfl-operator:1.2.0"
-    words = hack.chart_values(names).split()
-    assert words[1::2] == [f"images.{role}={name}" for role, name in names.items()]
-    values = yaml.safe_load((ROOT / "charts" / "metisfl" / "values.yaml").read_text())["images"]
-    assert {role: hack.image_name(role) for role in hack.ROLES}.items() <= values.items()
+    assert hack.chart_values(hack.ROLES, "a.example/", __version__) == "--set images.registry=a.example"
+    assert hack.chart_values(hack.ROLES, "a.example", "1").endswith(" --set-string images.tag=1")
+    assert hack.chart_values(["learner"], "a.example", "1") == "--set images.learner=a.example/metisfl-learner:1"
+    deployment = (ROOT / "manifests" / "operator" / "deployment.yaml").read_text()
+    assert all(hack.image_name(role) in deployment for role in hack.ROLES)
+
+
+def test_a_release_is_tested_first_and_its_charts_follow_its_images() -> None:
+    jobs = yaml.safe_load((ROOT / ".github" / "workflows" / "release.yaml").read_text())["jobs"]
+    assert jobs["tests"] == {"uses": "./.github/workflows/ci.yaml"}
+    assert (jobs["packages"]["needs"], jobs["images"]["needs"]) == ("tests", "packages")
+    (publishing,) = (job for job in jobs.values() if "helm push" in str(job) or "gh release" in str(job))
+    assert "images" in publishing["needs"]
 
 
 def test_the_pinned_base_image_is_the_same_in_all_dockerfiles() -> None:

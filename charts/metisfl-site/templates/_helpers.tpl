@@ -9,12 +9,36 @@
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
 {{- end -}}
 
+{{/* `--reuse-values` brings back the full name that was the default up to 0.4.0, which must not hide the registry. */}}
+{{- define "site.image" -}}
+{{- $local := "localhost/metisfl-learner:dev" -}}
+{{- $name := .Values.image.name | default $local -}}
+{{- if and .Values.image.registry (eq $name $local) -}}
+{{- $name = printf "%s/metisfl-learner:%s" (trimSuffix "/" .Values.image.registry) .Chart.AppVersion -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/* The metadata of the claim template, which cannot change once the StatefulSet exists. */}}
+{{- define "site.claimMetadata" -}}
+{{- $chosen := dict "labels" .Values.commonLabels "annotations" .Values.commonAnnotations -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "site.name" .) -}}
+{{- $chosen = pick (first .spec.volumeClaimTemplates).metadata "labels" "annotations" -}}
+{{- end -}}
+name: metisfl-state
+{{- range $key, $value := $chosen }}
+{{- if $value }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
 {{- define "site.selector" -}}
 app.kubernetes.io/name: metisfl-site
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "site.labels" -}}
+{{- define "site.ownLabels" -}}
 {{ include "site.selector" . }}
 app.kubernetes.io/part-of: metisfl
 app.kubernetes.io/component: learner
@@ -23,13 +47,31 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- end -}}
 
-{{/* The chart's own labels and the user's. A key that is there twice could hide the pods from their selector. */}}
+{{- define "site.labels" -}}
+{{- include "site.moreLabels" (list (include "site.ownLabels" .) "commonLabels" .Values.commonLabels) -}}
+{{- end -}}
+
 {{- define "site.podLabels" -}}
-{{- $own := include "site.labels" . -}}
+{{- include "site.moreLabels" (list (include "site.labels" .) "podLabels" .Values.podLabels) -}}
+{{- end -}}
+
+{{/* The field `annotations` of an object, if it has any. Arguments: the chart's context, and optionally its own ones. */}}
+{{- define "site.annotations" -}}
+{{- with merge dict (rest . | first | default dict) ((first .).Values.commonAnnotations | default dict) }}
+  annotations: {{- toYaml . | nindent 4 }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Labels, followed by the user's. Arguments: the labels as YAML, and the name and content of the value with the user's.
+A key that is there twice could hide the pods from their selector.
+*/}}
+{{- define "site.moreLabels" -}}
+{{- $own := index . 0 -}}
 {{- $own -}}
-{{- range $key, $value := .Values.podLabels }}
+{{- range $key, $value := index . 2 }}
 {{- if hasKey (fromYaml $own) $key }}
-{{- fail (printf "podLabels: %s is set by the chart; leave it out" $key) }}
+{{- fail (printf "%s: %s is set by the chart; leave it out" (index $ 1) $key) }}
 {{- end }}
 {{ dict $key $value | toYaml }}
 {{- end }}

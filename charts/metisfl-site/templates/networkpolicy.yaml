@@ -5,6 +5,7 @@ metadata:
   name: {{ include "site.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "site.labels" . | nindent 4 }}
+  {{- include "site.annotations" (list $) }}
 spec:
   podSelector:
     matchLabels: {{- include "site.selector" . | nindent 6 }}

@@ -8,6 +8,7 @@ metadata:
   name: {{ include "site.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "site.labels" . | nindent 4 }}
+  {{- include "site.annotations" (list $) }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "site.name" . | quote }}
@@ -27,7 +28,7 @@ spec:
         {{- if (.Values.site).name }}
         metisfl.dev/site: {{ toJson .Values.site | sha256sum | trunc 16 | quote }}
         {{- end }}
-        {{- with .Values.podAnnotations }}
+        {{- with merge dict (.Values.podAnnotations | default dict) (.Values.commonAnnotations | default dict) }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
@@ -52,7 +53,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: learner
-          image: {{ .Values.image.name | quote }}
+          image: {{ include "site.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- if (.Values.site).name }}
           command: [python, -m, metisfl, site, serve]
@@ -208,8 +209,7 @@ spec:
       affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
   volumeClaimTemplates:
-    - metadata:
-        name: metisfl-state
+    - metadata: {{- include "site.claimMetadata" . | nindent 8 }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClassName }}

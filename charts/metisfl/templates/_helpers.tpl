@@ -54,7 +54,7 @@ app.kubernetes.io/name: metisfl-operator
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "metisfl.labels" -}}
+{{- define "metisfl.ownLabels" -}}
 {{ include "metisfl.selector" . }}
 app.kubernetes.io/part-of: metisfl
 app.kubernetes.io/component: operator
@@ -63,13 +63,31 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- end -}}
 
-{{/* The chart's own labels and the user's. A key that is there twice could hide the pods from their selector. */}}
+{{- define "metisfl.labels" -}}
+{{- include "metisfl.moreLabels" (list (include "metisfl.ownLabels" .) "commonLabels" .Values.commonLabels) -}}
+{{- end -}}
+
 {{- define "metisfl.podLabels" -}}
-{{- $own := include "metisfl.labels" . -}}
+{{- include "metisfl.moreLabels" (list (include "metisfl.labels" .) "podLabels" .Values.podLabels) -}}
+{{- end -}}
+
+{{/* The field `annotations` of an object, if it has any. Arguments: the chart's context, and optionally its own ones. */}}
+{{- define "metisfl.annotations" -}}
+{{- with merge dict (rest . | first | default dict) ((first .).Values.commonAnnotations | default dict) }}
+  annotations: {{- toYaml . | nindent 4 }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Labels, followed by the user's. Arguments: the labels as YAML, and the name and content of the value with the user's.
+A key that is there twice could hide the pods from their selector.
+*/}}
+{{- define "metisfl.moreLabels" -}}
+{{- $own := index . 0 -}}
 {{- $own -}}
-{{- range $key, $value := .Values.podLabels }}
+{{- range $key, $value := index . 2 }}
 {{- if hasKey (fromYaml $own) $key }}
-{{- fail (printf "podLabels: %s is set by the chart; leave it out" $key) }}
+{{- fail (printf "%s: %s is set by the chart; leave it out" (index $ 1) $key) }}
 {{- end }}
 {{ dict $key $value | toYaml }}
 {{- end }}
@@ -108,10 +126,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 - apiGroups: [""]
   resources: [services, configmaps]
   verbs: [get, list, watch, create, patch, delete]
-# Certificates and tokens of federations, which are listed once a minute and not watched.
+# Certificates and tokens of federations.
 - apiGroups: [""]
   resources: [secrets]
-  verbs: [get, list, create, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [cert-manager.io]
   resources: [certificates]
   verbs: [get, list, create, patch, delete]
@@ -142,10 +160,21 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 # For federations that wait in a queue of Kueue.
 - apiGroups: [kueue.x-k8s.io]
   resources: [workloads]
-  verbs: [get, create, patch, delete]
+  verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [kueue.x-k8s.io]
   resources: [workloads/status]
   verbs: [patch]
+{{- end -}}
+
+{{/* What the operator needs in its own namespace to elect a leader. `create` cannot be limited to a name. */}}
+{{- define "metisfl.leaderRules" -}}
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  verbs: [create]
+- apiGroups: [coordination.k8s.io]
+  resources: [leases]
+  resourceNames: [{{ include "metisfl.name" . | quote }}]
+  verbs: [get, patch]
 {{- end -}}
 
 {{/* What federations in a queue need outside of their namespace. */}}

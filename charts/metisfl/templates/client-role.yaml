@@ -10,6 +10,7 @@ metadata:
   namespace: {{ . | quote }}
   {{- end }}
   labels: {{- include "metisfl.labels" $ | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 - apiGroups: [metisfl.dev]
   resources: [federations]

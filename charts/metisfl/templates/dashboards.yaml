@@ -22,9 +22,7 @@ metadata:
     {{- with $.Values.dashboards.labels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- with $.Values.dashboards.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "metisfl.annotations" (list $ $.Values.dashboards.annotations) }}
 data:
   {{ $uid }}{{ $suffix }}.json: |
 {{ $json | indent 4 }}
@@ -36,6 +34,7 @@ metadata:
   name: {{ $name | quote }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" $ | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   # Grafana rarely runs in the operator's namespace.
   allowCrossNamespaceImport: true

@@ -1,12 +1,17 @@
+{{- include "metisfl.checkImage" . }}
+{{- /* After `--reuse-values`, the values that the earlier chart did not have are missing. */}}
+{{- $federations := .Values.federations | default dict }}
+{{- $replicas := .Values.replicas | default 1 | int }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "metisfl.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" . | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
-  # Never two operators at a time, not even during an upgrade: both would do the same work.
-  replicas: 1
+  replicas: {{ $replicas }}
+  # Operators before 0.5.0 elect no leader, so the pods of two releases must not run at the same time.
   strategy:
     type: Recreate
   selector:
@@ -15,7 +20,7 @@ spec:
     metadata:
       labels:
         {{- include "metisfl.podLabels" . | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+      {{- with merge dict (.Values.podAnnotations | default dict) (.Values.commonAnnotations | default dict) }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
@@ -39,7 +44,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: {{ .Values.images.operator | quote }}
+          image: {{ include "metisfl.image" (list . "operator") | quote }}
           imagePullPolicy: {{ .Values.images.pullPolicy }}
           command: [kopf, run, --module=metisfl_operator.main, --standalone]
           args:
@@ -56,9 +61,9 @@ spec:
             - name: USER
               value: metisfl
             - name: METISFL_CONTROLLER_IMAGE
-              value: {{ .Values.images.controller | quote }}
+              value: {{ include "metisfl.image" (list . "controller") | quote }}
             - name: METISFL_LEARNER_IMAGE
-              value: {{ .Values.images.learner | quote }}
+              value: {{ include "metisfl.image" (list . "learner") | quote }}
             - name: METISFL_IMAGE_PULL_POLICY
               value: {{ .Values.images.pullPolicy | quote }}
             - name: METISFL_LOG_FORMAT
@@ -69,6 +74,19 @@ spec:
               value: {{ join "," .Values.namespaces | quote }}
             - name: METISFL_METRICS_PORT
               value: {{ .Values.metrics.port | int | quote }}
+            - name: METISFL_LEASE
+              value: {{ include "metisfl.name" . | quote }}
+            - name: METISFL_UPGRADE
+              value: {{ $federations.upgrade | default "OnRequest" | quote }}
+            - name: METISFL_REQUIRE_QUEUE
+              value: {{ $federations.requireQueue | default false | quote }}
+            {{- $common := dict "labels" (.Values.commonLabels | default dict) "annotations" (.Values.commonAnnotations | default dict) }}
+            - name: METISFL_METADATA
+              value: {{ merge $common (pick $federations "inheritedLabels" "inheritedAnnotations") | toJson | quote }}
+            {{- if include "metisfl.sharesPullSecrets" . }}
+            - name: METISFL_PULL_SECRETS_DIR
+              value: /etc/metisfl-pull-secrets
+            {{- end }}
             {{- with .Values.networkPolicies }}
             {{- if .enabled }}
             {{- $rules := dict "httpFrom" (include "metisfl.httpFrom" $ | fromJsonArray) "controllerEgress" .controllerEgress "dnsPorts" .dnsPorts }}
@@ -112,15 +130,41 @@ spec:
           volumeMounts:
             - name: scratch
               mountPath: /tmp
+            {{- if include "metisfl.sharesPullSecrets" . }}
+            - name: pull-secrets
+              mountPath: /etc/metisfl-pull-secrets
+              readOnly: true
+            {{- end }}
       volumes:
         - name: scratch
           emptyDir: {}
+        {{- if include "metisfl.sharesPullSecrets" . }}
+        - name: pull-secrets
+          projected:
+            sources:
+              {{- range $number, $secret := .Values.images.pullSecrets }}
+              - secret:
+                  name: {{ $secret.name | quote }}
+                  # As with imagePullSecrets, a missing Secret does not keep the pod from starting.
+                  optional: true
+                  items: [{key: .dockerconfigjson, path: {{ printf "%02d.json" $number }}}]
+              {{- end }}
+        {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
+      {{- if .Values.affinity }}
+      affinity: {{- toYaml .Values.affinity | nindent 8 }}
+      {{- else if gt $replicas 1 }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "metisfl.selector" . | nindent 20 }}
       {{- end }}

@@ -11,6 +11,7 @@ metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" . | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   selector: {{- include "metisfl.selector" . | nindent 4 }}
   ports:
@@ -27,6 +28,7 @@ metadata:
     {{- with include "metisfl.prometheusLabels" (list . .Values.metrics.monitor.labels .Values.metrics.monitor.kind) }}
     {{- . | nindent 4 }}
     {{- end }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   selector:
     matchLabels: {{- include "metisfl.selector" . | nindent 6 }}
@@ -45,6 +47,7 @@ metadata:
     {{- with include "metisfl.prometheusLabels" (list . .Values.metrics.monitor.labels .Values.metrics.monitor.kind) }}
     {{- . | nindent 4 }}
     {{- end }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   namespaceSelector:
     {{- if .Values.namespaces }}

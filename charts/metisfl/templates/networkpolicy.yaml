@@ -5,6 +5,7 @@ metadata:
   name: {{ include "metisfl.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" . | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   podSelector:
     matchLabels: {{- include "metisfl.selector" . | nindent 6 }}

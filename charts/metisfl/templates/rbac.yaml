@@ -2,6 +2,30 @@
 {{- $name := include "metisfl.name" . }}
 {{- $labels := include "metisfl.labels" . }}
 {{- $subject := dict "kind" "ServiceAccount" "name" (include "metisfl.serviceAccount" .) "namespace" .Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-leader
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
+rules:
+{{ include "metisfl.leaderRules" . }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-leader
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $name }}-leader
+subjects:
+  - {{ toYaml $subject | nindent 4 | trim }}
 {{- if .Values.namespaces }}
 {{- range .Values.namespaces }}
 ---
@@ -11,6 +35,7 @@ metadata:
   name: {{ $name | quote }}
   namespace: {{ . | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 {{ include "metisfl.rules" $ }}
 ---
@@ -20,6 +45,7 @@ metadata:
   name: {{ $name | quote }}
   namespace: {{ . | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -35,6 +61,7 @@ kind: ClusterRole
 metadata:
   name: {{ $queues | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 {{ include "metisfl.queueRules" . }}
 ---
@@ -43,6 +70,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $queues | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -57,6 +85,7 @@ kind: ClusterRole
 metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 {{ include "metisfl.rules" . }}
 {{ include "metisfl.queueRules" . }}
@@ -73,6 +102,7 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $name | quote }}
   labels: {{- $labels | nindent 4 }}
+  {{- include "metisfl.annotations" (list $) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -89,6 +119,7 @@ metadata:
   labels:
     {{- $labels | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-view: "true"
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 - apiGroups: [metisfl.dev]
   resources: [federations, federations/status]
@@ -102,6 +133,7 @@ metadata:
     {{- $labels | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
+  {{- include "metisfl.annotations" (list $) }}
 rules:
 - apiGroups: [metisfl.dev]
   resources: [federations]

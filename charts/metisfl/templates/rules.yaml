@@ -9,6 +9,7 @@ metadata:
     {{- with include "metisfl.prometheusLabels" (list . .Values.rules.labels "PrometheusRule") }}
     {{- . | nindent 4 }}
     {{- end }}
+  {{- include "metisfl.annotations" (list $) }}
 spec:
   {{- include "metisfl.alerts" . | nindent 2 }}
 {{- end }}

@@ -5,7 +5,5 @@ metadata:
   name: {{ include "metisfl.serviceAccount" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "metisfl.labels" . | nindent 4 }}
-  {{- with .Values.serviceAccount.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "metisfl.annotations" (list $ .Values.serviceAccount.annotations) }}
 {{- end }}

@@ -45,6 +45,9 @@ class ConditionType(StrEnum):
     QUEUED = "Queued"
     """The federation waits for Kueue, and its pods are stopped. The reason is then usually Kueue's own, such
     as Pending or Preempted. Only set with the label kueue.x-k8s.io/queue-name."""
+    UPGRADE_AVAILABLE = "UpgradeAvailable"
+    """The pods keep earlier images or settings. The message lists the new ones, and says how to ask for them. Only set
+    if there are any."""
     MODEL_DELIVERED = "ModelDelivered"
     """All requested models have been copied to spec.output. Only set if there is an output."""
     WARNINGS = "Warnings"
@@ -67,7 +70,7 @@ class Condition(StatusModel):
 
     type: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """ControllerAvailable, LearnersReady, Progressing, Secured, Suspended, Complete or Failed; with an output also
-    ModelDelivered, with a queue Queued, and Warnings if there are any."""
+    ModelDelivered, with a queue Queued, and UpgradeAvailable and Warnings while they are true."""
 
     status: ConditionStatus
     """Whether the condition is true."""

@@ -103,6 +103,7 @@ def details(federation: Json) -> list[str]:
         "parent": federation["spec"].get("parent", {}).get("federation", ""),
         "queue": "" if holds(federation, "Queued") else condition(federation, "Queued").get("message", ""),
         "output": condition(federation, "ModelDelivered").get("message", ""),
+        "upgrade": condition(federation, "UpgradeAvailable").get("message", ""),
     }
     width = max(len(name) for name in facts)
     lines = [f"  {name:<{width}}  {value}" for name, value in facts.items() if value]

@@ -27,6 +27,7 @@ from metisfl_operator.resources.metadata import Manifest, Owner
 
 LABEL_PRIORITY = f"{KUEUE}/priority-class"
 _LABEL_TIME_LIMIT = f"{KUEUE}/max-exec-time-seconds"
+_NO_KUEUE = "this cluster does not have Kueue 0.15 or later"
 
 _log = logging.getLogger(__name__)
 
@@ -37,6 +38,8 @@ class Admission:
 
     queued: Judgement | None = None
     placement: Placement | None = None
+    is_settled: bool = True
+    """False if a write to the Workload has to be repeated."""
 
     @property
     def waits(self) -> bool:
@@ -57,6 +60,8 @@ class Gate:
     observed: Observed
     pod_sets: Callable[[], list[Manifest]]
     now: datetime
+    requires_queue: bool = False
+    _failed_writes: list[KubeError] = field(default_factory=list, init=False)
     _ignored_labels: list[str] = field(default_factory=list, init=False)
 
     def admission(
@@ -67,16 +72,12 @@ class Gate:
         if "parent" in self.manifest["spec"]:
             return Admission(placement=Placement.of(self.manifest))
         stored = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
-        if not self._queue:
-            was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
-            if was_queued and self._workload is not None:
-                self.kube.delete(self._workload.manifest)
-            # The condition stays, because the start deadline counts from the time at which it became false.
-            left = Judgement(False, Reason.NO_QUOTA_NEEDED, f"The label {LABEL_QUEUE} was removed")
-            return Admission(left if was_queued else None)
-        if not self.kube.serves(WORKLOAD):
-            return self._ignored("this cluster does not have Kueue 0.15 or later")
-        if stored is None and stage.learners_run and self._has_started and not continuing and not self._workload:
+        runs_outside = stored is None and stage.learners_run and self._has_started and not continuing
+        if not self._queue or not self.kube.serves(WORKLOAD):
+            if self.requires_queue:
+                return self._without_required_queue(stage, stored, runs_outside=runs_outside, complete=complete)
+            return self._ignored(_NO_KUEUE) if self._queue else self._without_queue(stored)
+        if runs_outside and not self._workload:
             return self._ignored("the federation was already running; suspend and resume it to put it into the queue")
         placement = stored or Placement()
         try:
@@ -105,6 +106,25 @@ class Gate:
             found += [f"{key} {advice}" for key in sorted(keys) if key.startswith(f"{KUEUE}/")]
         return [f"{Reason.LABEL_IGNORED}: {each}" for each in found]
 
+    def _without_queue(self, stored: Placement | None) -> Admission:
+        was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
+        if was_queued and self._workload is not None:
+            self.kube.delete(self._workload.manifest)
+        # The condition stays, because the start deadline counts from the time at which it became false.
+        left = Judgement(False, Reason.NO_QUOTA_NEEDED, f"The federation does not have the label {LABEL_QUEUE}")
+        return Admission(left if was_queued else None)
+
+    def _without_required_queue(
+        self, stage: Lifecycle, stored: Placement | None, *, runs_outside: bool, complete: bool
+    ) -> Admission:
+        command = f"kubectl label mfed {self.owner.name} -n {self.owner.namespace} {LABEL_QUEUE}=QUEUE"
+        why = _NO_KUEUE if self._queue else f"the federation names none: {command}"
+        message = f"The operator requires a queue, and {why}"
+        if runs_outside:
+            return Admission(Judgement(False, Reason.QUEUE_IGNORED, f"It runs outside of any quota. {message}"))
+        left = self._leave(Lifecycle.SUSPENDED if stage.learners_run else stage, complete) if stored else None
+        return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message) if stage.learners_run else left, stored)
+
     def _admit(self, placement: Placement) -> Admission:
         pod_sets, workload = self.pod_sets(), self._workload
         if workload is not None and workload.serves(self._queue, pod_sets):
@@ -121,13 +141,13 @@ class Gate:
                 self._write(self.kube.merge_status, workload.released(self.now))
             self._follow_priority(workload, pod_sets)
             reason, message = workload.why_waiting()
-        elif self._has_stopped():
+        elif self._is_new or self._has_stopped():
             if workload is not None:
                 self.kube.delete(workload.manifest)
             reason, message = self._create(pod_sets).why_waiting()
         else:
             reason, message = Reason.REQUEUING, "the pods have no admission for this spec; they stop, and then queue"
-        return Admission(Judgement(True, reason, self._told(message)), placement)
+        return Admission(Judgement(True, reason, self._told(message)), placement, is_settled=not self._failed_writes)
 
     def _leave(self, stage: Lifecycle, complete: bool) -> Judgement:
         """For a federation that is suspended or has ended. Controllers that serve results need no quota."""
@@ -207,13 +227,13 @@ class Gate:
             raise _UnusableError(f"there is no {kind} {name}")
         return found
 
-    @staticmethod
-    def _write(call: Callable[[Manifest], Manifest], patch: Manifest | None) -> None:
+    def _write(self, call: Callable[[Manifest], Manifest], patch: Manifest | None) -> None:
         """If the Workload has just changed, or Kueue's webhook is down, the next pass writes again."""
         try:
             if patch is not None:
                 call(patch)
         except KubeError as error:
+            self._failed_writes.append(error)
             if error.code == 500:
                 _log.warning("a Workload was not updated: %s", error)
             elif error.code not in (404, 409):
@@ -224,7 +244,12 @@ class Gate:
         return Admission(Judgement(False, Reason.QUEUE_IGNORED, message))
 
     def _told(self, words: str) -> str:
-        return f"Queue {self._queue}: {words}"
+        return f"Queue {self._queue}: {words}" if self._queue else f"No queue: {words}"
+
+    @property
+    def _is_new(self) -> bool:
+        """A new federation has nothing to stop. To confirm that, the server would read all others in the namespace."""
+        return not (self._workload or self.observed.children or self.observed.pods or self.manifest.get("status"))
 
     @property
     def _has_started(self) -> bool:

@@ -8,7 +8,7 @@ from datetime import datetime
 
 from metisfl.spec import API_GROUP
 from metisfl_operator import names
-from metisfl_operator.resources.metadata import Manifest, Owner, digest, metadata
+from metisfl_operator.resources.metadata import Manifest, Owner, decorated, digest, metadata
 
 WORKLOAD = "Workload"
 KUEUE = "kueue.x-k8s.io"
@@ -29,7 +29,8 @@ def build(owner: Owner, queue: str, pod_sets: list[Manifest], priority: Manifest
     labels = {names.LABEL_FEDERATION: owner.name, f"{KUEUE}/job-uid": owner.uid}
     meta = {**metadata(owner, name_of(owner), labels), "annotations": {_REQUEST: _request(queue, pod_sets)}}
     spec = {"queueName": queue, "podSets": pod_sets, **priority}
-    return {"apiVersion": f"{KUEUE}/v1beta2", "kind": WORKLOAD, "metadata": meta, "spec": spec}
+    workload = {"apiVersion": f"{KUEUE}/v1beta2", "kind": WORKLOAD, "metadata": meta, "spec": spec}
+    return decorated(workload, owner.labels, owner.annotations)
 
 
 def _request(queue: str, pod_sets: list[Manifest]) -> str:

@@ -1,6 +1,6 @@
 """Reconciles a federation in level-based passes: observe, compute the desired objects, apply the difference, report.
 
-Changes of a Federation, events of its child objects and a periodic resync all trigger the same function
+Changes of a Federation, events of its child objects and a timer (`schedule.py`) all trigger the same function
 (`reconciler.py`). One pass reads the objects that exist, builds those that should exist (`resources`), and applies the
 differences with server-side apply. It then asks the controller for its state, and writes the status once. Only one pass
 runs at a time for each federation, and no pass depends on having seen earlier events.
@@ -55,6 +55,8 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   rollback, the Federation no longer has them.
 - Whether the federation is protected: the key `protection` in the stored partition plan. Operators up to 0.2.0 refuse a
   plan with an unknown key.
+- The images and pod settings that the federation keeps through an upgrade: the annotation `metisfl.dev/pod-settings` of
+  the controller's ConfigMap (`upgrades.py`).
 - The UID from before a restore: the annotation `metisfl.dev/original-uid` of the objects that were taken over.
   Certificates, volumes and sites know the federation by it.
 - The end of the learners' logs: the Secret `NAME--logs`. It is deleted with the Federation, and the role `view` cannot
@@ -63,5 +65,5 @@ The operator has no state of its own. This is where it keeps what it needs, and 
   mounts it in the learners' pods.
 - Whether the federation uses a queue, and the nodes that Kueue has assigned: the annotation `metisfl.dev/placement` of
   the controller's ConfigMap (`metisfl_operator.kueue`).
-- `.status`: the Federation. Each pass rebuilds it from what it observes. Only `start_deadline.py` depends on it.
+- `.status`: the Federation. Each pass rebuilds it from what it observes. `start_deadline.py` and `upgrades.py` read it.
 """

@@ -79,7 +79,7 @@ def certificate_requests(federation: Federation, owner: Owner) -> list[Manifest]
     """The Certificate objects for cert-manager, which creates the Secrets some time later."""
     tls = federation.spec.security.tls
     wanted = cert_manager.certificates(owner, tls) if tls.mode is TlsMode.CERT_MANAGER else []
-    return [stamped(manifest) for manifest in wanted]
+    return [stamped(manifest, owner) for manifest in wanted]
 
 
 def wanted_secrets(
@@ -95,7 +95,7 @@ def wanted_secrets(
             wanted += _provided_issuer_bootstraps(federation, owner, children, given, now)
         case TlsMode.DISABLED:
             pass
-    return [stamped(manifest) for manifest in wanted]
+    return [stamped(manifest, owner) for manifest in wanted]
 
 
 def _generated(federation: Federation, owner: Owner, children: Children, now: datetime) -> list[Manifest]:

@@ -39,6 +39,7 @@ def conditions(situation: Situation) -> list[Condition]:
         ConditionType.SECURED: _secured(situation),
         ConditionType.SUSPENDED: _suspended(situation),
         **({ConditionType.QUEUED: situation.queued} if situation.queued else {}),
+        **({ConditionType.UPGRADE_AVAILABLE: situation.upgrade} if situation.upgrade else {}),
     }
     stated = [dated(kind, judgement, situation) for kind, judgement in judged.items()]
     return [*stated, *_delivered(situation), *_warnings(situation), *_outcome(situation)]

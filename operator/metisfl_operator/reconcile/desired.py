@@ -13,6 +13,7 @@ from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflic
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem
+from metisfl_operator.reconcile.upgrades import Upgrade
 from metisfl_operator.resources.claim import PLAN_ANNOTATION, claim_name, held_by, volume_claim
 from metisfl_operator.resources.configmap import config_map, controller_config, digest_of
 from metisfl_operator.resources.controller import controller_set
@@ -59,12 +60,14 @@ def desired(
     observed: Observed | None = None,
     rollout: Rollout | None = None,
     placement: Placement | None = None,
+    upgrade: Upgrade | None = None,
 ) -> Desired:
     rollout = rollout or Rollout()
     controller, edition = federation.spec.controller, rollout.edition
     annotations = (
         rollout.annotations | fields_annotation(federation.spec) | (placement.annotations if placement else {})
     )
+    annotations |= upgrade.annotations if upgrade else {}
     configuration = config_map(owner, controller_config(federation, owner), plan, annotations)
     manifests = [configuration]
     if edition.source is not None and edition.source.copy is not None:
@@ -99,11 +102,13 @@ def desired(
         # In a queue also if it is false, because `stopping.stop` may have set it outside of an apply.
         suspend = stage.suspends_groups or below["spec"].get("suspend", False)
         manifests.append({**below, "spec": {**below["spec"], "suspend": suspend}} if suspend or placement else below)
+    if upgrade is not None:
+        manifests = [upgrade.pods.completed(manifest, owner) for manifest in manifests]
     if placement is not None:
         manifests = [placement.applied_to(manifest) for manifest in manifests]
     class_conflicts = [problem for manifest in manifests if (problem := class_conflict(manifest, observed))]
     return Desired(
-        [stamped(fit_to_existing(manifest, observed)) for manifest in manifests],
+        [stamped(fit_to_existing(manifest, observed), owner) for manifest in manifests],
         learners,
         short_of_partitions,
         class_conflicts,

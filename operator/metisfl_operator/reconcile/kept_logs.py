@@ -17,7 +17,7 @@ from metisfl_operator import names
 from metisfl_operator.kube import Kube, KubeError
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed, owned_by
-from metisfl_operator.resources.metadata import Manifest, Owner, metadata
+from metisfl_operator.resources.metadata import Manifest, Owner, decorated, metadata
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +101,7 @@ def _store(kube: Kube, owner: Owner, content: dict[str, bytes]) -> None:
     try:
         existing = kube.get("Secret", owner.namespace, name)
         if existing is None or owned_by(existing, owner):
-            kube.apply(secret)
+            kube.apply(decorated(secret, owner.labels, owner.annotations))
         else:
             log.warning("%s/%s: logs are not kept: Secret %s has another owner", owner.namespace, owner.name, name)
     except KubeError as error:

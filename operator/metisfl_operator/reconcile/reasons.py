@@ -26,6 +26,8 @@ class Reason(StrEnum):
     """A group has more learners than there are partitions of the data for it."""
     INITIAL_MODEL_UNAVAILABLE = "InitialModelUnavailable"
     """The federation in initialModel.federation has no controller at present. No pods start until it has one."""
+    NEWER_POD_SETTINGS = "NewerPodSettings"
+    """The operator has other images or pod settings than those with which the federation started."""
 
     # The queue.
     QUEUED = "Queued"
@@ -39,9 +41,9 @@ class Reason(StrEnum):
     NO_QUOTA_NEEDED = "NoQuotaNeeded"
     """The federation is suspended, has ended or has lost its label, and holds no quota."""
     QUEUE_UNUSABLE = "QueueUnusable"
-    """The Workload cannot be created, or its admission cannot be used. No pods run."""
+    """A required queue is missing, the Workload cannot be created, or its admission cannot be used. No pods run."""
     QUEUE_IGNORED = "QueueIgnored"
-    """The federation names a queue and runs outside of it, because Kueue is missing or the federation ran before."""
+    """The federation names or needs a queue and runs without one, because Kueue is missing or it ran before."""
     LABEL_IGNORED = "LabelIgnored"
     """A warning: a label of Kueue has no effect on this federation, or is in podLabels or podAnnotations."""
 

@@ -48,11 +48,16 @@ from metisfl_operator.reconcile.ownership import take_over, with_identity
 from metisfl_operator.reconcile.problem import Judgement, Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.reconcile.reporting import write_status
+from metisfl_operator.reconcile.schedule import ACTIVE_SECONDS, next_pass_seconds
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.status import due, status_of
+from metisfl_operator.reconcile.upgrades import upgrade_of
+from metisfl_operator.registry_credentials import read_credentials
 from metisfl_operator.resources.configmap import accepted_federation
 from metisfl_operator.resources.event import event
+from metisfl_operator.resources.inheritance import with_chosen_metadata
 from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.pull_secret import pull_secrets
 from metisfl_operator.resources.rollback import unknown_fields
 from metisfl_operator.settings import Settings
 
@@ -108,16 +113,16 @@ class Reconciler:
     def __post_init__(self) -> None:
         self._announcements = Announcements(self.controllers)
 
-    def reconcile(self, namespace: str, name: str) -> None:
-        """One pass. Raises InvalidFederationError for an invalid spec, and KubeError for errors that may be
-        temporary."""
+    def reconcile(self, namespace: str, name: str) -> float | None:
+        """One pass. Returns the seconds until the next one, or None if none is needed. Raises InvalidFederationError
+        for an invalid spec, and KubeError for errors that may be temporary."""
         manifest = self.kube.peek(KIND, namespace, name)
         if manifest is None or "deletionTimestamp" in manifest["metadata"]:
             # The children are deleted through their owner references. Creating them again would interfere.
             self._memories.pop((namespace, name), None)
-            return
+            return None
         if not is_ours(manifest):
-            return
+            return None
         owner = Owner(name, namespace, manifest["metadata"]["uid"], manifest["metadata"]["creationTimestamp"])
         try:
             federation = parse_federation(manifest)
@@ -128,25 +133,32 @@ class Reconciler:
             raise InvalidFederationError(str(error)) from error
         if problem := take_over(self.kube, owner, federation):
             self._report_blocked(owner, manifest, problem.reason, [problem.message])
-            return
-        owner = with_identity(self.kube, owner)
+            return ACTIVE_SECONDS
+        owner = with_chosen_metadata(with_identity(self.kube, owner), manifest, self.settings.metadata)
         observed = observe(self.kube, self.controllers, owner, federation.spec)
         configuration = observed.child("ConfigMap", names.controller_name(name))
         if unknown := unknown_fields(configuration):
             stop_pods(self.kube, observed)
             words = f"this operator does not know {', '.join(unknown)}, which the spec has set; upgrade the operator"
             self._report_blocked(owner, manifest, Reason.NEWER_RELEASE_NEEDED, [words])
-            return
+            return ACTIVE_SECONDS
         accepted = accepted_federation(configuration)
         if accepted is not None and (fixed := immutable_changes(accepted, federation)):
             self._report_blocked(owner, manifest, Reason.INVALID_SPEC, fixed)
             raise InvalidFederationError("; ".join(fixed))
         previous = read_status(manifest)
-        self._report(owner, previous, self._reconcile(owner, manifest, federation, observed, previous))
+        situation = self._reconcile(owner, manifest, federation, observed, previous)
+        is_kept = self._keeps_status(owner, situation.observed, situation.previous)
+        status = situation.previous if is_kept else status_of(situation)
+        self._report(owner, previous, status)
+        # A new status is an input of the next pass, and may not have been written yet.
+        return next_pass_seconds(situation) if status == previous else ACTIVE_SECONDS
 
     def _reconcile(
         self, owner: Owner, manifest: Manifest, federation: Federation, observed: Observed, previous: FederationStatus
-    ) -> FederationStatus:
+    ) -> Situation:
+        upgrade = upgrade_of(self.kube, owner, manifest, federation, observed, previous, self.settings)
+        settings = upgrade.pods.applied_to(self.settings)
         # A controller that is only busy may have begun its first round while the operator was away.
         if not self._keeps_status(owner, observed, previous):
             previous = start_deadline.checked(federation, observed.document, previous, self.now())
@@ -172,16 +184,16 @@ class Reconciler:
             queued = while_blocked(self.kube, owner, manifest, refused[-1].reason, refused[-1].message, self.now())
             admission = Admission(queued)
         else:
-            needs = partial(pod_sets, owner, federation, self.settings, plan, pods.edition)
+            needs = partial(pod_sets, owner, federation, settings, plan, pods.edition)
             ending = Ending.of(observed.document, previous)
-            gate = Gate(self.kube, owner, manifest, observed, needs, self.now())
+            gate = Gate(self.kube, owner, manifest, observed, needs, self.now(), settings.require_queue)
             obstacles, complete = refused if pods.held else [], bool(ending and ending.complete)
             admission = gate.admission(stage, obstacles, complete=complete, continuing=pods.continuing)
             ignored_labels = gate.ignored_labels()
             stage = Lifecycle.QUEUED if admission.waits else stage
             if not stage.learners_run:
                 keep_logs(self.kube, owner, observed)
-            wanted = desired(federation, owner, self.settings, plan, stage, observed, pods, admission.placement)
+            wanted = desired(federation, owner, settings, plan, stage, observed, pods, admission.placement, upgrade)
             if problem := self._adopt(owner, federation, observed, plan):
                 refused.append(problem)
             else:
@@ -189,7 +201,7 @@ class Reconciler:
             if refused and admission.placement and not stage.learners_run:
                 # The StatefulSets may not have been applied, and others wait for the quota.
                 stopping.stop(self.kube, owner, only_learners=stage is Lifecycle.FINISHED)
-        situation = Situation(
+        return Situation(
             owner,
             federation,
             stage,
@@ -201,8 +213,9 @@ class Reconciler:
             wanted.short_of_partitions,
             admission.queued,
             ignored_labels,
+            upgrade.available,
+            admission.is_settled,
         )
-        return previous if self._keeps_status(owner, observed, previous) else status_of(situation)
 
     def _apply(
         self, owner: Owner, federation: Federation, observed: Observed, manifests: list[Manifest]
@@ -216,6 +229,8 @@ class Reconciler:
             secrets = wanted_secrets(federation, owner, observed.children, given, self.now())
         except CertificatesError as error:
             return [*apply(self.kube, owner, observed, requests, answers, prune=False), error.problem]
+        if self.settings.pull_secrets:
+            secrets += pull_secrets(owner, manifests, read_credentials(self.settings.pull_secrets))
         refused = apply(self.kube, owner, observed, [*requests, *secrets, *manifests], answers)
         if federation.spec.security.tls.enabled and (silence := self._announcements.announce(owner, observed)):
             log.warning("%s/%s: pods were not announced: %s", owner.namespace, owner.name, silence)

@@ -36,6 +36,10 @@ class Situation:
     """The condition Queued, if the federation names a queue."""
     ignored_labels: list[str] = field(default_factory=list)
     """Warnings about labels of Kueue."""
+    upgrade: Judgement | None = None
+    """The condition UpgradeAvailable, if there is one."""
+    workload_is_settled: bool = True
+    """False if a write to the Workload has to be repeated."""
 
     @property
     def document(self) -> FederationDocument | None:

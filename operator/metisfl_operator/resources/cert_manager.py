@@ -7,7 +7,7 @@ from typing import Any
 
 from metisfl.spec.security import IssuerRef, TlsSpec
 from metisfl_operator import names
-from metisfl_operator.resources.metadata import Manifest, Owner, metadata
+from metisfl_operator.resources.metadata import Manifest, Owner, decorated, metadata
 
 GROUP = "cert-manager.io"
 NAME_ANNOTATION = f"{GROUP}/certificate-name"
@@ -44,12 +44,14 @@ def certificates(owner: Owner, tls: TlsSpec) -> list[Manifest]:
 
 
 def _certificate(owner: Owner, name: str, issuer: IssuerRef, seconds: int, **fields: Any) -> Manifest:
+    chosen = decorated({"metadata": {}}, owner.labels, owner.annotations)["metadata"]
     return {
         "apiVersion": f"{GROUP}/v1",
         "kind": "Certificate",
         "metadata": metadata(owner, name, names.labels(owner.name, names.CONTROLLER)),
         "spec": {
             "secretName": name,
+            **({"secretTemplate": chosen} if chosen else {}),
             "commonName": f"metisfl {name}"[:64],
             "duration": f"{seconds}s",
             "renewBefore": f"{seconds // 3}s",

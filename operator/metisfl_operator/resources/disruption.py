@@ -14,6 +14,8 @@ def disruption_budget(owner: Owner) -> Manifest:
         "metadata": metadata(owner, names.controller_name(owner.name), names.labels(owner.name, names.CONTROLLER)),
         "spec": {
             "minAvailable": 1,
+            # Otherwise, a controller that never becomes ready would block the drain of its node forever.
+            "unhealthyPodEvictionPolicy": "AlwaysAllow",
             "selector": {"matchLabels": names.selector_labels(owner.name, names.CONTROLLER)},
         },
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from metisfl.spec import API_GROUP, API_VERSION, KIND
@@ -26,6 +26,9 @@ class Owner:
     """Its creationTimestamp."""
     original_uid: str | None = None
     """Its UID before it was restored from a backup."""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """The labels that were chosen for all of its objects."""
+    annotations: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def identity(self) -> str:
@@ -52,18 +55,25 @@ def metadata(owner: Owner, name: str, labels: Mapping[str, str]) -> Manifest:
     }
 
 
+def decorated(manifest: Manifest, labels: Mapping[str, str], annotations: Mapping[str, str]) -> Manifest:
+    """An object or a pod template with more labels and annotations. Its own take precedence."""
+    meta, more = manifest["metadata"], {"labels": labels, "annotations": annotations}
+    return {**manifest, "metadata": meta | {key: {**more[key], **meta.get(key, {})} for key in more if more[key]}}
+
+
 def digest(content: object) -> str:
     """Short and stable: the same content has the same digest in every process."""
     text = json.dumps(content, sort_keys=True, separators=(",", ":"), ensure_ascii=True)
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def stamped(manifest: Manifest) -> Manifest:
-    """The manifest with its own digest as an annotation.
+def stamped(manifest: Manifest, owner: Owner) -> Manifest:
+    """The manifest with the owner's chosen labels and annotations, and with its own digest as an annotation.
 
     If a newer manifest no longer sets a field, comparing it with the server's object does not show the difference, but
     the digest does.
     """
+    manifest = decorated(manifest, owner.labels, owner.annotations)
     meta = manifest["metadata"]
     annotations = {**meta.get("annotations", {}), DIGEST_ANNOTATION: digest(manifest)}
     return {**manifest, "metadata": {**meta, "annotations": annotations}}

@@ -5,16 +5,10 @@ The binaries are those of `make apiserver`, or of KUBEBUILDER_ASSETS.
 
 from __future__ import annotations
 
-import functools
-import json
 import os
 import signal
-import socket
-import ssl
 import subprocess
 import sys
-import urllib.error
-import urllib.request
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -24,27 +18,26 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
+from helm_python import Config
 from kubernetes import client, config
 
 from metisfl_driver.cluster.crd import crd
 from metisfl_operator.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import NetworkSettings, Settings
+from tests.integration.operator.control_plane import (
+    BINARIES,
+    CRDS,
+    OPERATOR_TOKEN,
+    PROGRAMS,
+    RefusedError,
+    Server,
+    free_port,
+    kubeconfig_text,
+    running_control_plane,
+)
 from tests.integration.operator.world import Controller, World
 from tests.waiting import eventually
-
-BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
-TOKEN = "admin-token"
-OPERATOR_TOKEN = "operator-token"
-AUDIT_POLICY = """
-apiVersion: audit.k8s.io/v1
-kind: Policy
-omitStages: [RequestReceived, ResponseStarted]
-rules: [{level: Metadata, users: [operator]}, {level: None}]
-"""
-CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "namespace", "endpoint", "pvc-protection")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -66,141 +59,13 @@ def need(binary: str) -> Path:
     return path
 
 
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        port: int = listener.getsockname()[1]
-        return port
-
-
-class RefusedError(Exception):
-    """An answer other than success, with the server's own words."""
-
-    def __init__(self, code: int, message: str) -> None:
-        super().__init__(f"{code}: {message}")
-        self.code = code
-        self.message = message
-
-
-@dataclass
-class Server:
-    """An API server: its address, and the file that lets clients in."""
-
-    url: str
-    kubeconfig: Path
-    ca: Path
-    audit: Path | None = None
-    """One line of JSON for each request of the user `operator`."""
-
-    def request(
-        self,
-        method: str,
-        path: str,
-        body: Any = None,
-        content_type: str = "application/json",
-        accept: str = "application/json",
-    ) -> Any:
-        """The decoded answer of a plain REST call; RefusedError for anything but success."""
-        request = urllib.request.Request(
-            self.url + path,
-            method=method,
-            data=None if body is None else json.dumps(body).encode(),
-            headers={"Authorization": f"Bearer {TOKEN}", "Content-Type": content_type, "Accept": accept},
-        )
-        trust = ssl.create_default_context(cafile=str(self.ca))
-        try:
-            with urllib.request.urlopen(request, context=trust, timeout=30) as answer:
-                text = answer.read()
-                return json.loads(text) if answer.headers.get_content_type() == "application/json" else text.decode()
-        except urllib.error.HTTPError as error:
-            raise RefusedError(error.code, _message(error.read())) from error
-
-    @functools.cached_property
-    def minor(self) -> int:
-        """34 for Kubernetes 1.34."""
-        return int(self.request("GET", "/version")["minor"].rstrip("+"))
-
-    @property
-    def accepts_rules(self) -> bool:
-        return self.minor >= 30
-
-    def ready(self) -> bool:
-        try:
-            return bool(self.request("GET", "/readyz") == "ok")
-        except (OSError, RefusedError):
-            return False
-
-
-def _message(body: bytes) -> str:
-    try:
-        return str(json.loads(body)["message"])
-    except (ValueError, KeyError, TypeError):
-        return body.decode(errors="replace")
-
-
-class Processes:
-    """Children of the test run, stopped in reverse order."""
-
-    def __init__(self, logs: Path) -> None:
-        self._logs = logs
-        self._running: list[subprocess.Popen[bytes]] = []
-
-    def start(self, name: str, *command: str | Path) -> None:
-        with (self._logs / f"{name}.log").open("wb") as log:
-            self._running.append(subprocess.Popen([str(part) for part in command], stdout=log, stderr=log))
-
-    def stop(self) -> None:
-        for process in reversed(self._running):
-            process.terminate()
-            try:
-                process.wait(10)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-
-
 @pytest.fixture(scope="session")
 def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     """etcd, the API server and a few controllers, with the Federation CRD installed."""
-    etcd, apiserver, manager = need("etcd"), need("kube-apiserver"), need("kube-controller-manager")
-    home = tmp_path_factory.mktemp("control-plane")
-    etcd_url, peer_url, port = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}", free_port()
-    subprocess.run(["openssl", "genrsa", "-out", home / "sa.key", "2048"], check=True, capture_output=True)
-    (home / "tokens.csv").write_text(
-        f'{TOKEN},admin,admin,"system:masters"\n{OPERATOR_TOKEN},operator,operator,"system:masters"\n'
-    )
-    (home / "audit-policy.yaml").write_text(AUDIT_POLICY)
-    server = Server(
-        f"https://127.0.0.1:{port}", home / "kubeconfig", home / "pki" / "apiserver.crt", home / "audit.log"
-    )
-    server.kubeconfig.write_text(_kubeconfig(server))
-    processes = Processes(home)
-    try:
-        processes.start(
-            "etcd", etcd, "--data-dir", home / "etcd", "--unsafe-no-fsync",
-            "--listen-client-urls", etcd_url, "--advertise-client-urls", etcd_url,
-            "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-            "--initial-cluster", f"default={peer_url}",
-        )  # fmt: skip
-        processes.start(
-            "apiserver", apiserver, f"--etcd-servers={etcd_url}", f"--secure-port={port}",
-            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--cert-dir={home / 'pki'}",
-            f"--service-account-key-file={home / 'sa.key'}", f"--service-account-signing-key-file={home / 'sa.key'}",
-            "--service-account-issuer=https://kubernetes.default.svc", f"--token-auth-file={home / 'tokens.csv'}",
-            "--authorization-mode=RBAC", "--service-cluster-ip-range=10.97.0.0/16",
-            f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
-        )  # fmt: skip
-        eventually(server.ready, "the API server is ready", 60)
-        processes.start(
-            "controller-manager", manager, f"--kubeconfig={server.kubeconfig}", "--leader-elect=false",
-            f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0",
-            f"--service-account-private-key-file={home / 'sa.key'}", *(["--port=0"] if server.minor < 24 else []),
-        )  # fmt: skip
-        install(server, crd(rules=server.accepts_rules))
-        eventually(lambda: _exists(server, "serviceaccounts/default"), "the default service account")
+    for program in PROGRAMS:
+        need(program)
+    with running_control_plane(tmp_path_factory.mktemp("control-plane")) as server:
         yield server
-    finally:
-        processes.stop()
 
 
 @pytest.fixture(scope="session")
@@ -246,49 +111,6 @@ def _replace_type(server: Server, *, with_rules: bool) -> None:
         return False
 
     eventually(lambda: is_refused() == with_rules, f"rules are {'judged' if with_rules else 'ignored'}")
-
-
-def install(server: Server, definition: dict[str, Any]) -> None:
-    """Create a CRD and wait until its objects can be written."""
-    name = definition["metadata"]["name"]
-    server.request("POST", CRDS, definition)
-
-    def established() -> bool:
-        conditions = server.request("GET", f"{CRDS}/{name}").get("status", {}).get("conditions") or []
-        return any(c["type"] == "Established" and c["status"] == "True" for c in conditions)
-
-    def served() -> bool:
-        try:
-            server.request("GET", "/apis/metisfl.dev/v1alpha1/namespaces/default/federations")
-        except RefusedError:
-            return False
-        return True
-
-    eventually(established, f"CRD {name} is established")
-    eventually(served, f"{name} are served")
-
-
-def _exists(server: Server, path: str) -> bool:
-    try:
-        server.request("GET", f"/api/v1/namespaces/default/{path}")
-    except RefusedError:
-        return False
-    return True
-
-
-def _kubeconfig(server: Server, token: str = TOKEN) -> str:
-    return yaml.safe_dump(
-        {
-            "apiVersion": "v1",
-            "kind": "Config",
-            "current-context": "metisfl-test",
-            "clusters": [
-                {"name": "c", "cluster": {"server": server.url, "certificate-authority": str(server.ca)}},
-            ],
-            "users": [{"name": "admin", "user": {"token": token}}],
-            "contexts": [{"name": "metisfl-test", "context": {"cluster": "c", "user": "admin"}}],
-        }
-    )
 
 
 @pytest.fixture(scope="session")
@@ -396,6 +218,12 @@ def namespace(control_plane: Server, request: pytest.FixtureRequest) -> Iterator
 
 
 @pytest.fixture
+def helm(namespace: Any) -> Iterator[Config]:
+    with Config(kubeconfig_path=namespace.server.kubeconfig, namespace=namespace.name) as opened:
+        yield opened
+
+
+@pytest.fixture
 def world(namespace: Any, api_client: client.ApiClient) -> World:
     controller = Controller()
     settings = Settings("example.test/controller:1", "example.test/learner:1", network=NetworkSettings())
@@ -411,7 +239,7 @@ def world(namespace: Any, api_client: client.ApiClient) -> World:
 def operator(control_plane: Server, tmp_path: Path) -> Any:
     """Starts the operator for some namespaces, as a user of its own; all that it started ends with the `with` block."""
     kubeconfig = tmp_path / "operator.kubeconfig"
-    kubeconfig.write_text(_kubeconfig(control_plane, OPERATOR_TOKEN))
+    kubeconfig.write_text(kubeconfig_text(control_plane, OPERATOR_TOKEN))
 
     @contextmanager
     def run(*namespaces: str, module: str = "metisfl_operator.main") -> Iterator[tuple[str, str]]:

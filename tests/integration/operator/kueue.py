@@ -10,7 +10,7 @@ from typing import Any
 
 from metisfl.api import FederationState
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
-from tests.integration.operator.conftest import CRDS, RefusedError
+from tests.integration.operator.control_plane import CRDS, RefusedError
 from tests.integration.operator.world import PODS, World
 from tests.waiting import eventually
 

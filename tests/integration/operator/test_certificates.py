@@ -10,7 +10,7 @@ from metisfl.tls.authority import issue_server, make_client_issuer, make_root, n
 from metisfl.tls.names import server_name
 from metisfl.tls.pem import KeyPair, certificates_pem, key_pem, pair, read_certificates
 from metisfl_operator import names
-from tests.integration.operator.conftest import RefusedError
+from tests.integration.operator.control_plane import RefusedError
 from tests.integration.operator.world import World
 from tests.waiting import eventually
 

@@ -9,7 +9,7 @@ import pytest
 
 from metisfl_operator.kube import KubeClient, KubeError
 from metisfl_operator.resources.volume import canonical
-from tests.integration.operator.conftest import RefusedError
+from tests.integration.operator.control_plane import RefusedError
 from tests.integration.operator.world import PODS, World
 from tests.waiting import eventually
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -11,19 +10,14 @@ import pytest
 from helm_python import Chart, Config
 from helm_python.errors import HelmError
 
-from tests.integration.operator.conftest import CRDS
-from tests.integration.operator.test_rights import ROOT
+from metisfl import __version__
+from tests.integration.operator.control_plane import CRDS
 from tests.waiting import eventually
 
+ROOT = Path(__file__).parents[3]
 SITE = ROOT / "charts" / "metisfl-site"
 BUNDLE = {"bundle": {"content": "first"}}
 NEW_BUNDLE = {"bundle": {"content": "second"}}
-
-
-@pytest.fixture
-def helm(namespace: Any) -> Iterator[Config]:
-    with Config(kubeconfig_path=namespace.server.kubeconfig, namespace=namespace.name) as opened:
-        yield opened
 
 
 def arguments(namespace: Any) -> str:
@@ -89,6 +83,15 @@ def test_an_upgrade_names_the_values_that_cannot_change(helm: Config, namespace:
     for change in ({"size": "2Gi"}, {"storageClassName": "fast"}):
         with pytest.raises(HelmError, match="cannot change persistence: keep size=1Gi"):
             helm.upgrade(SITE, "clinic", {**BUNDLE, "persistence": change})
+
+
+def test_a_site_can_change_its_labels_and_registry(helm: Config, namespace: Any) -> None:
+    helm.install(SITE, "clinic", {**BUNDLE, "commonLabels": {"team": "a"}}, namespace=namespace.name)
+    helm.upgrade(SITE, "clinic", {**BUNDLE, "commonLabels": {"team": "b"}, "image": {"registry": "example.test"}})
+    spec = namespace.get("statefulsets", "clinic")["spec"]
+    assert spec["volumeClaimTemplates"][0]["metadata"]["labels"] == {"team": "a"}
+    assert spec["template"]["metadata"]["labels"]["team"] == "b"
+    assert spec["template"]["spec"]["containers"][0]["image"] == f"example.test/metisfl-learner:{__version__}"
 
 
 def define(server: Any, kind: str, plural: str) -> None:

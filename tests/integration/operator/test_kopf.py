@@ -46,10 +46,9 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         wait_for_workloads(namespace)
 
         # Timers, daemons and mandatory delete handlers would leave a finalizer that blocks namespaces for ever.
-        made = eventually(lambda: _handled(namespace), "kopf's own note")
+        made = eventually(lambda: _handled(namespace), "a status")
         assert made["metadata"].get("finalizers", []) == []
-        notes = made["metadata"]["annotations"]
-        assert [key for key in notes if not key.startswith("metisfl.dev/")] == []
+        assert "annotations" not in made["metadata"]
 
         # A deleted child and an edited one are repaired because their events arrive.
         first = namespace.get("statefulsets", "demo-a")["metadata"]["uid"]
@@ -63,12 +62,16 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
         eventually(lambda: _replicas(namespace) == {0}, "zero replicas")
         eventually(lambda: condition(namespace, "Suspended") == ("True", "Suspended"), "the condition")
 
+        namespace.delete("secrets", "demo-a-bootstrap")
+        eventually(lambda: namespace.find("secrets", "demo-a-bootstrap"), "a new Secret")
+
         with urllib.request.urlopen(health, timeout=20) as answer:
-            assert json.loads(answer.read()) == {"watchLagSeconds": 0.0}
+            assert json.loads(answer.read()) == {"watchLagSeconds": 0.0, "leader": True}
         eventually(lambda: 'metisfl_operator_federations{state="suspended"} 1.0' in _read(metrics), "the metric")
         assert 'metisfl_operator_reconciles_total{result="error"} 0.0' in _read(metrics)
 
         namespace.delete("federations", "demo")
+        eventually(lambda: 'federation="demo"' not in _read(metrics), "its metrics end")
         for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
             eventually(lambda kind=kind: not _ours(namespace, kind), f"no {kind}", COLLECTION_SECONDS)
 
@@ -77,7 +80,7 @@ def test_deletion_needs_no_operator(operator: Any, namespace: Any) -> None:
     with operator(namespace.name):
         namespace.create("federations", FEDERATION)
         wait_for_workloads(namespace)
-        eventually(lambda: _handled(namespace), "kopf's own note")
+        eventually(lambda: _handled(namespace), "a status")
     namespace.delete("federations", "demo")
     assert namespace.find("federations", "demo") is None
     for kind in ("statefulsets", "services", "configmaps", "persistentvolumeclaims", "pods"):
@@ -88,7 +91,7 @@ def test_what_happened_while_the_operator_was_down_is_caught_up(operator: Any, n
     namespace.create("federations", FEDERATION)
     with operator(namespace.name):
         wait_for_workloads(namespace)
-        eventually(lambda: _handled(namespace), "kopf's own note")
+        eventually(lambda: _handled(namespace), "a status")
     namespace.delete("statefulsets", "demo-b")
     namespace.patch("federations", "demo", {"spec": {"suspend": True}})
     with operator(namespace.name):
@@ -119,7 +122,7 @@ def test_a_wrong_setting_stops_the_operator_with_its_name(control_plane: Any) ->
 
 def _handled(space: Any) -> Any:
     found = space.get("federations", "demo")
-    return found if "metisfl.dev/last-handled-configuration" in found["metadata"].get("annotations", {}) else None
+    return found if "status" in found else None
 
 
 def _read(url: str) -> str:

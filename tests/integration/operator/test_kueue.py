@@ -1,6 +1,7 @@
 """Federations in a queue of Kueue. After each test, its whole history is checked for pods outside of the quota."""
 
 import urllib.request
+from dataclasses import replace
 
 import pytest
 
@@ -13,8 +14,9 @@ from metisfl_operator.kube import KubeClient, KubeError
 from metisfl_operator.reconcile import reconciler
 from metisfl_operator.reconcile.certificates import CertificatesError
 from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.settings import MetadataSettings
 from tests.integration.operator import kueue
-from tests.integration.operator.conftest import CRDS
+from tests.integration.operator.control_plane import CRDS
 from tests.integration.operator.kueue import PRIORITY, QUEUE, TOLERATION, Queue, has_quota
 from tests.integration.operator.world import FEDERATION, PODS
 from tests.waiting import eventually
@@ -30,6 +32,31 @@ def test_without_kueue_the_label_causes_a_warning(world):
     world.space.pods(*PODS)
     assert "QueueIgnored: the label kueue.x-k8s.io/queue-name=team has no effect" in world.condition("Warnings")[2]
     assert ("Warning", "QueueIgnored") in [event[:2] for event in world.space.events()]
+
+
+def configure(world, **settings):
+    world.reconciler.settings = replace(world.reconciler.settings, **settings)
+
+
+def test_without_kueue_a_required_queue_starts_nothing(world):
+    configure(world, require_queue=True)
+    world.federate()
+    world.space.patch("federations", "demo", {"metadata": {"labels": {QUEUE: "team"}}})
+    world.reconcile()
+    assert set(world.replicas().values()) == {0}
+    assert "requires a queue, and this cluster does not have Kueue" in world.condition("Progressing")[2]
+
+
+def test_a_running_federation_needs_a_required_queue_at_its_next_start(world):
+    world.start()
+    configure(world, require_queue=True)
+    world.rest_seconds()
+    assert world.replicas()["demo-a"] == 2
+    assert world.condition("Warnings")[2].startswith("QueueIgnored: It runs outside of any quota")
+    for suspend in (True, False):
+        world.edit(suspend=suspend)
+        world.reconcile()
+    assert set(world.replicas().values()) == {0}
 
 
 def test_labels_in_the_wrong_place_cause_warnings(world):
@@ -105,6 +132,22 @@ class TestWithKueue:
         queue.until(lambda: len(queue.space.names("pods")) == 4, "the pods start again")
         assert nodes(queue, "demo-a-1") == {"pool": "cpu"}
         assert queue.space.get("federations", "demo")["metadata"]["generation"] == 1
+
+    def test_a_required_queue_cannot_be_left(self, queue, world):
+        configure(world, require_queue=True, metadata=MetadataSettings(labels={"team": "a"}, inheritedLabels=["*"]))
+        world.federate()
+        queue.reconcile()
+        assert world.condition("Progressing")[:2] == ("False", "QueueUnusable")
+        queue.label(QUEUE, "team")
+        queue.until(queue.workloads, "a Workload")
+        assert world.rest_seconds() >= 5 * 3600, "a queued federation is not polled"
+        assert queue.workload["metadata"]["labels"]["team"] == "a"
+        queue.run()
+        assert QUEUE not in queue.space.get("pods", "demo-a-0")["metadata"]["labels"]
+        queue.label(QUEUE, None)
+        queue.end_pods()
+        queue.until(lambda: not queue.workloads(), "the quota is released")
+        assert f"kubectl label mfed demo -n {queue.space.name} {QUEUE}=QUEUE" in world.condition("Queued")[2]
 
     def test_a_suspended_federation_holds_no_quota(self, queue, world):
         queue.start()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import json
 import time
 from collections import Counter
 from typing import Any
@@ -57,9 +56,8 @@ def has_begun(namespace: Any, name: str) -> bool:
 
 def requests(server: Any) -> Counter[str]:
     """Those of the operator so far, but for its watches."""
-    lines = [json.loads(line) for line in server.audit.read_text().splitlines()]
     return Counter(
         f"{line['verb']} {line.get('objectRef', {}).get('resource', 'discovery')}"
-        for line in lines
+        for line in server.audited()
         if line["verb"] != "watch"
     )

@@ -19,7 +19,7 @@ from metisfl.archive import verify
 from metisfl.federation.partitions import PartitionPlan
 from metisfl_driver.cluster.access import Cluster, ClusterError
 from metisfl_driver.cluster.restoring import Archive, Claim, restore
-from tests.integration.operator.conftest import free_port
+from tests.integration.operator.control_plane import free_port
 from tests.integration.operator.world import World
 from tests.unit.archive.test_archive import CONTENTS, archive
 from tests.waiting import eventually

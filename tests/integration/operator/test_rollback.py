@@ -12,7 +12,7 @@ import yaml
 from metisfl_driver.cluster.crd import crd
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from metisfl_operator.resources.rollback import FIELDS_ANNOTATION
-from tests.integration.operator.conftest import CRDS, Server
+from tests.integration.operator.control_plane import CRDS, Server
 from tests.integration.operator.test_ownership import orphan
 from tests.integration.operator.world import FEDERATION, World
 from tests.integration.released.conftest import (  # noqa: F401 - fixtures

@@ -85,6 +85,16 @@ class World:
     def reconcile(self) -> None:
         self.reconciler.reconcile(self.space.name, "demo")
 
+    def next_pass_seconds(self) -> float | None:
+        """Reconcile, and return the time until the next pass."""
+        return self.reconciler.reconcile(self.space.name, "demo")
+
+    def rest_seconds(self) -> float | None:
+        """The same once the status is up to date."""
+        self.later()
+        self.reconcile()
+        return self.next_pass_seconds()
+
     def later(self, seconds: float = 10) -> None:
         self.clock[0] += timedelta(seconds=seconds)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from helm_python import Chart
 
 from metisfl import __version__
 
@@ -34,14 +35,14 @@ def run(*command: object, cwd: Path | None = None, seconds: float = 240) -> str:
 
 
 def test_charts_name_the_images_of_the_release(release: Path) -> None:
-    images = {}
-    for chart in ("metisfl", "metisfl-site"):
-        with tarfile.open(release / f"{chart}-{__version__}.tgz") as archive:
-            values = archive.extractfile(f"{chart}/values.yaml")
-            assert values is not None
-            images[chart] = yaml.safe_load(values)
-    assert images["metisfl"]["images"]["controller"] == f"{REGISTRY}/metisfl-controller:{__version__}"
-    assert images["metisfl-site"]["image"]["name"] == f"{REGISTRY}/metisfl-learner:{__version__}"
+    for name, values, role in (
+        ("metisfl", None, "controller"),
+        ("metisfl-site", {"bundle": {"content": "a"}}, "learner"),
+    ):
+        with Chart.load(release / f"{name}-{__version__}.tgz") as chart:
+            rendered = "".join(chart.render(values, name=name).values())
+        assert f"{REGISTRY}/metisfl-{role}:{__version__}" in rendered
+        assert "localhost/" not in rendered
 
 
 def test_packages_and_charts_say_where_the_source_is(release: Path) -> None:

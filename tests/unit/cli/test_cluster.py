@@ -222,6 +222,7 @@ def test_every_reason_of_the_operator_that_means_trouble_has_advice() -> None:
     harmless |= {Reason.SCALED_DOWN, Reason.DELIVERED, Reason.DELIVERING, Reason.NOTHING_TO_DELIVER, Reason.COMPLETED}
     harmless |= {Reason.FAILED, Reason.WAITING_FOR_CONTROLLER, Reason.MUTUAL_TLS}
     harmless |= {Reason.REQUEUING, Reason.RELEASING_QUOTA, Reason.NO_QUOTA_NEEDED}
+    harmless |= {Reason.NEWER_POD_SETTINGS}  # Its message contains the command.
     harmless |= {Reason.WARNINGS_REPORTED, Reason.QUEUE_IGNORED}  # `describe` shows the warnings themselves
     assert {reason for reason in Reason if reason not in harmless} - set(ADVICE) == set()
 

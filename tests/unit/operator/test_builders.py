@@ -17,6 +17,7 @@ from metisfl.spec import Federation, parse_federation
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
 from metisfl_controller.settings import Settings as ControllerSettings
 from metisfl_learner.process.settings import Settings as LearnerSettings
+from metisfl_operator.api_versions import without_newer_fields
 from metisfl_operator.reconcile.desired import desired
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
@@ -156,7 +157,7 @@ def test_objects_are_valid(objects: Callable[..., Objects], spec: dict[str, Any]
     always = {"PersistentVolumeClaim", "ConfigMap", "Service", "StatefulSet", "NetworkPolicy"}
     assert {kind for kind, _ in made} == always | ({"PodDisruptionBudget"} if spec else set())
     for manifest in made.values():
-        kubernetes_validate.validate(manifest, version, strict=True)
+        kubernetes_validate.validate(without_newer_fields(manifest, int(version[2:])), version, strict=True)
 
 
 def test_every_object_belongs_to_the_federation(objects: Callable[..., Objects]) -> None:

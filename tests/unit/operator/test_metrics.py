@@ -46,8 +46,8 @@ def test_looks_are_counted_by_result_and_timed(metrics: OperatorMetrics, error: 
 
 def test_federations_and_the_watch_are_looked_up_when_scraped(metrics: OperatorMetrics) -> None:
     index = {
-        ("ns", "a"): WatchedFederation(1, quiet=False, state="progressing"),
-        ("ns", "b"): WatchedFederation(1, quiet=True, state="failed"),
+        ("ns", "a"): WatchedFederation(1, state="progressing"),
+        ("ns", "b"): WatchedFederation(1, state="failed"),
     }
     lag = [0.0]
     metrics.follow(lambda: index, lambda: lag[0])

@@ -70,42 +70,59 @@ async def test_a_request_during_a_look_makes_another() -> None:
     assert looks.ended[A] == 2
 
 
-async def test_run_waits_for_the_look_under_way_and_then_looks_itself() -> None:
-    looks = Looks()
-    looks.gate.clear()
-    queue = ReconcileQueue(looks, settle_seconds=0)
-    first, second = asyncio.create_task(queue.run(A)), asyncio.create_task(queue.run(A))
-    for _ in range(5):
-        await asyncio.sleep(0)
-    assert looks.begun == [A]
-    looks.gate.set()
-    await asyncio.gather(first, second)
-    assert looks.ended[A] == 2
-
-
-async def test_only_so_many_at_once() -> None:
+async def test_a_stall_leaves_one_pass_for_each_federation() -> None:
     looks = Looks()
     looks.gate.clear()
     queue = ReconcileQueue(looks, settle_seconds=0, at_once=2)
-    tasks = [asyncio.create_task(queue.run(("ns", str(number)))) for number in range(5)]
-    for _ in range(20):
-        await asyncio.sleep(0)
-    assert len(looks.under_way) == 2
+    for _ in range(24):
+        for number in range(200):
+            queue.request(("ns", str(number)))
+        for _ in range(5):
+            await asyncio.sleep(0)
+    assert len(looks.begun) == len(looks.under_way) == 2
     looks.gate.set()
-    await asyncio.gather(*tasks)
-    assert sum(looks.ended.values()) == 5
-
-
-async def test_a_failure_reaches_who_asked_and_is_logged_otherwise(caplog: pytest.LogCaptureFixture) -> None:
-    async def fail(_: Key) -> None:
-        raise RuntimeError("the server is away")
-
-    queue = ReconcileQueue(fail, settle_seconds=0)
-    with pytest.raises(RuntimeError, match="the server is away"):
-        await queue.run(A)
-    queue.request(A)
     await settle(queue)
+    assert Counter(looks.ended.values()) == {1: 198, 2: 2}
+
+
+async def test_a_pass_is_repeated_if_it_fails_or_asks_for_it(caplog: pytest.LogCaptureFixture) -> None:
+    outcomes = [RuntimeError("the server is away"), 0.0, None]
+
+    async def reconcile(_: Key) -> float | None:
+        if isinstance(outcome := outcomes.pop(0), Exception):
+            raise outcome
+        return outcome
+
+    queue = ReconcileQueue(reconcile, settle_seconds=0, retry_seconds=0)
+    queue.request(A)
+    await until(lambda: not outcomes)
+    assert not queue._timers
     assert "ns/a: will be tried again: the server is away" in caplog.text
+
+
+async def test_a_running_federation_does_not_wait_for_all_idle_ones() -> None:
+    looks = Looks()
+    looks.gate.clear()
+    queue = ReconcileQueue(looks, settle_seconds=0, can_wait=lambda key: key != A)
+    for key in (*(("idle", str(number)) for number in range(100)), A):
+        queue.request(key)
+    await until(lambda: A in looks.begun)
+    looks.gate.set()
+    await settle(queue)
+    assert looks.ended.total() == 101
+
+
+async def test_a_paused_queue_keeps_its_requests() -> None:
+    looks = Looks()
+    queue = ReconcileQueue(looks, settle_seconds=0)
+    queue.pause()
+    for _ in range(20):
+        queue.request(A)
+        await asyncio.sleep(0)
+    assert looks.begun == []
+    queue.resume()
+    await settle(queue)
+    assert looks.begun == [A]
 
 
 async def test_closing_drops_what_has_not_begun() -> None:

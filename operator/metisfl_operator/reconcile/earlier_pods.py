@@ -1,0 +1,59 @@
+"""Reads a federation's pod settings from its StatefulSets, because operators before 0.5.0 did not record them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from metisfl.spec import KIND, FederationSpec
+from metisfl.variables import ControllerVariable
+from metisfl_operator import names
+from metisfl_operator.kube import Kube
+from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.pod_settings import PodSettings
+
+_IDS = ("runAsUser", "runAsGroup", "fsGroup")
+
+
+def settings_in_use(kube: Kube, owner: Owner, spec: FederationSpec, current: PodSettings) -> PodSettings:
+    """Settings that no pod shows are taken from `current`. Raises KubeError."""
+    given = spec.model_dump(mode="json", by_alias=True, exclude_none=True)
+    found: dict[str, Any] = {}
+    for template, options, learner_image in _templates(kube, owner.namespace, owner.name, given):
+        pod = template["spec"]
+        for container in pod["containers"]:
+            if container["name"] == names.CONTROLLER:
+                variables = {each["name"]: each.get("value") for each in container["env"]}
+                found["log_format"] = variables.get(ControllerVariable.LOG_FORMAT, current.log_format)
+                found["image_pull_policy"] = container["imagePullPolicy"]
+                found |= {} if options.get("image") else {"controller_image": container["image"]}
+            elif container["name"] in (names.LEARNER, names.AGGREGATOR) and not learner_image:
+                found["learner_image"] = container["image"]
+        for key in _IDS:
+            if key not in options.get("securityContext", ()):
+                found["run_as_user"] = pod["securityContext"].get(key)
+        # Those operators added none of these. Pods have them if the record was deleted with its ConfigMap.
+        for part in ("labels", "annotations"):
+            present = template["metadata"].get(part, {})
+            found[part] = {key: present[key] for key in found.get(part, getattr(current, part)) if key in present}
+        has_secret = {"name": names.pull_secret(owner.name)} in pod.get("imagePullSecrets", ())
+        found["pull_secret"] = found.get("pull_secret") or has_secret
+    return current.model_copy(update=found)
+
+
+def _templates(kube: Kube, namespace: str, name: str, spec: Manifest) -> Iterator[tuple[Manifest, Manifest, str]]:
+    """The pod templates of a federation and its groups. Each comes with its options in the spec, and with the image
+    that the spec names for its learner or aggregator."""
+    selector, groups = f"{names.LABEL_FEDERATION}={name}", spec["learnerGroups"]
+    templates = {
+        each["metadata"]["name"]: each["spec"]["template"] for each in kube.list("StatefulSet", namespace, selector)
+    }
+    if template := templates.get(names.controller_name(name)):
+        yield template, spec.get("controller", {}), groups[0].get("image", "")
+    for group in groups:
+        if template := templates.get(names.learners_name(name, group["name"])):
+            yield template, group, group.get("image", "")
+    for below in kube.list(KIND, namespace, selector):
+        # The names of groups are longer than their parent's, so wrong labels cannot cause a loop.
+        if below["metadata"]["name"].startswith(f"{name}-"):
+            yield from _templates(kube, namespace, below["metadata"]["name"], below["spec"])

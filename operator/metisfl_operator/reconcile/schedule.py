@@ -1,0 +1,34 @@
+"""Decides when a federation needs its next pass if no event causes one. Pure."""
+
+from __future__ import annotations
+
+import random
+
+from metisfl_operator.reconcile.lifecycle import Lifecycle
+from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.reconcile.situation import Situation
+
+ACTIVE_SECONDS = 5.0
+"""While pods run or stop, because progress inside of a controller causes no event."""
+QUIET_SECONDS = 60.0
+"""For a controller that serves results, and for a problem with an object that is not watched."""
+IDLE_SECONDS = 36_000.0
+
+_HOLDS_QUOTA = (Reason.ADMITTED, Reason.RELEASING_QUOTA, Reason.REQUEUING)
+
+
+def next_pass_seconds(situation: Situation) -> float:
+    observed, queued = situation.observed, situation.queued.reason if situation.queued else None
+    if situation.stage.learners_run or queued in _HOLDS_QUOTA or not situation.workload_is_settled:
+        return ACTIVE_SECONDS
+    if situation.stage is Lifecycle.FINISHED:
+        return ACTIVE_SECONDS if observed.no_answer else QUIET_SECONDS
+    if observed.pods or observed.pods_below:
+        return ACTIVE_SECONDS
+    if situation.refused or queued == Reason.QUEUE_UNUSABLE:
+        return QUIET_SECONDS
+    # A certificate is renewed in the last third of its lifetime, in which there are then at least two passes.
+    tls = situation.federation.spec.security.tls
+    longest = min(IDLE_SECONDS, tls.certificate_seconds / 6, tls.bootstrap_seconds / 6)
+    # Otherwise, the passes of all federations would follow the operator's start at the same time.
+    return longest * random.Random(situation.owner.uid).uniform(0.5, 1)

@@ -1,0 +1,109 @@
+"""Decides which images and pod settings a federation has: the operator's current ones, or those that it started with.
+
+Replacing the pods interrupts a round, and may change the version of a framework in the middle of a study. So a
+federation that has started keeps its settings, also while it is suspended or queued, until its owner asks for new ones.
+One that has not started follows the operator, so that correcting a wrong image name in the chart repairs it.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+
+from pydantic import ValidationError
+
+from metisfl.spec import API_GROUP, Federation, FederationSpec
+from metisfl.spec.status import FederationStatus
+from metisfl_operator import names
+from metisfl_operator.kube import Kube
+from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.earlier_pods import settings_in_use
+from metisfl_operator.reconcile.observe import Observed
+from metisfl_operator.reconcile.problem import Judgement
+from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.resources.metadata import Manifest, Owner
+from metisfl_operator.resources.pod_settings import PodSettings
+from metisfl_operator.settings import Settings
+
+REQUEST_ANNOTATION = f"{API_GROUP}/upgrade-requested-at"
+"""On a Federation, each new value asks for an upgrade. The controller's ConfigMap has the value that was seen last."""
+_SETTINGS_ANNOTATION = f"{API_GROUP}/pod-settings"
+
+
+@dataclass(frozen=True)
+class Upgrade:
+    pods: PodSettings
+    """The settings that the pods should have now."""
+    request: str = ""
+    available: Judgement | None = None
+    """The condition UpgradeAvailable, if the operator has other settings."""
+
+    @property
+    def annotations(self) -> dict[str, str]:
+        """For the controller's ConfigMap."""
+        request = {REQUEST_ANNOTATION: self.request} if self.request else {}
+        return {_SETTINGS_ANNOTATION: self.pods.model_dump_json(), **request}
+
+
+def upgrade_of(
+    kube: Kube,
+    owner: Owner,
+    manifest: Manifest,
+    federation: Federation,
+    observed: Observed,
+    previous: FederationStatus,
+    settings: Settings,
+) -> Upgrade:
+    """`manifest`: the Federation. Raises KubeError."""
+    spec, current = federation.spec, PodSettings.of(settings, owner)
+    configuration = observed.child("ConfigMap", names.controller_name(owner.name))
+    kept = _stored(configuration) or settings_in_use(kube, owner, spec, current)
+    if spec.parent is not None:
+        of_parent = kube.peek("ConfigMap", owner.namespace, names.controller_name(spec.parent.federation))
+        return Upgrade(_stored(of_parent) or kept)
+    seen = _annotation(configuration, REQUEST_ANNOTATION)
+    request = _annotation(manifest, REQUEST_ANNOTATION) or seen
+    is_requested = request != seen and configuration is not None
+    if settings.upgrade_at_once or is_requested or not _has_started(owner, observed, previous):
+        return Upgrade(current, request)
+    kept = kept.model_copy(update=current.model_dump(include=_unused_images(spec)))
+    return Upgrade(kept, request, None if kept == current else _available(owner, kept, current))
+
+
+def _has_started(owner: Owner, observed: Observed, previous: FederationStatus) -> bool:
+    """Whether training has begun, or all pods are ready and may be loading data or waiting for sites."""
+    if any(each and (each.start_time or each.global_model) for each in (previous, observed.document)):
+        return True
+    # A federation that was restored from a backup has lost its status.
+    is_restored = owner.original_uid is not None
+    return is_restored or (bool(observed.pods) and all(map(pods.ready, (*observed.pods, *observed.pods_below))))
+
+
+def _unused_images(spec: FederationSpec) -> set[str]:
+    is_unused = {
+        "controller_image": spec.controller.image is not None,
+        "learner_image": all(group.external or group.image for group in spec.learner_groups),
+    }
+    return {name for name in is_unused if is_unused[name]}
+
+
+def _available(owner: Owner, kept: PodSettings, current: PodSettings) -> Judgement:
+    changes = [
+        f"{name.replace('_', ' ')} {json.dumps(value)} (now {json.dumps(getattr(kept, name))})"
+        for name, value in current
+        if value != getattr(kept, name)
+    ]
+    command = f'kubectl annotate mfed {owner.name} -n {owner.namespace} --overwrite {REQUEST_ANNOTATION}="$(date)"'
+    message = f"There are newer settings for the pods: {', '.join(changes)}; to restart them with these: {command}"
+    return Judgement(True, Reason.NEWER_POD_SETTINGS, message)
+
+
+def _stored(configuration: Manifest | None) -> PodSettings | None:
+    try:
+        return PodSettings.model_validate_json(_annotation(configuration, _SETTINGS_ANNOTATION))
+    except ValidationError:
+        return None
+
+
+def _annotation(manifest: Manifest | None, key: str) -> str:
+    return str(manifest["metadata"].get("annotations", {}).get(key, "")) if manifest else ""

@@ -1,0 +1,21 @@
+"""The copy of the operator's pull secrets for a federation. A pod can only use Secrets of its own namespace."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from metisfl_operator import names
+from metisfl_operator.resources.metadata import Manifest, Owner, stamped
+from metisfl_operator.resources.secrets import secret
+
+
+def pull_secrets(owner: Owner, manifests: Iterable[Manifest], credentials: Mapping[str, Any]) -> list[Manifest]:
+    """The Secret, if a StatefulSet among `manifests` uses it. `credentials`: by registry."""
+    name = names.pull_secret(owner.name)
+    pods = (each["spec"]["template"]["spec"] for each in manifests if each["kind"] == "StatefulSet")
+    if not any({"name": name} in pod.get("imagePullSecrets", ()) for pod in pods):
+        return []
+    content = {".dockerconfigjson": json.dumps({"auths": credentials}, sort_keys=True).encode()}
+    return [stamped({**secret(owner, name, content), "type": "kubernetes.io/dockerconfigjson"}, owner)]

@@ -1,0 +1,230 @@
+"""Starts etcd, an API server and a few controllers on loopback, for tests and benchmarks."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import socket
+import ssl
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from metisfl_driver.cluster.crd import crd
+from tests.waiting import eventually
+
+BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
+PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager")
+TOKEN = "admin-token"
+OPERATOR_TOKEN = "operator-token"
+AUDIT_POLICY = """
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages: [RequestReceived, ResponseStarted]
+rules: [{level: Metadata, users: [operator]}, {level: Metadata, userGroups: ["system:serviceaccounts"]}, {level: None}]
+"""
+CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "namespace", "endpoint", "pvc-protection")
+
+
+def free_port() -> int:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        port: int = listener.getsockname()[1]
+        return port
+
+
+class RefusedError(Exception):
+    """An answer other than success, with the server's own words."""
+
+    def __init__(self, code: int, message: str) -> None:
+        super().__init__(f"{code}: {message}")
+        self.code = code
+        self.message = message
+
+
+@dataclass
+class Server:
+    """An API server: its address, and the file that lets clients in."""
+
+    url: str
+    kubeconfig: Path
+    ca: Path
+    audit: Path | None = None
+    """One line of JSON for each request of the user `operator` or of a service account."""
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        content_type: str = "application/json",
+        accept: str = "application/json",
+    ) -> Any:
+        """The decoded answer of a plain REST call; RefusedError for anything but success."""
+        request = urllib.request.Request(
+            self.url + path,
+            method=method,
+            data=None if body is None else json.dumps(body).encode(),
+            headers={"Authorization": f"Bearer {TOKEN}", "Content-Type": content_type, "Accept": accept},
+        )
+        trust = ssl.create_default_context(cafile=str(self.ca))
+        try:
+            with urllib.request.urlopen(request, context=trust, timeout=30) as answer:
+                text = answer.read()
+                return json.loads(text) if answer.headers.get_content_type() == "application/json" else text.decode()
+        except urllib.error.HTTPError as error:
+            raise RefusedError(error.code, _message(error.read())) from error
+
+    @functools.cached_property
+    def minor(self) -> int:
+        """34 for Kubernetes 1.34."""
+        return int(self.request("GET", "/version")["minor"].rstrip("+"))
+
+    @property
+    def accepts_rules(self) -> bool:
+        return self.minor >= 30
+
+    def audited(self) -> list[dict[str, Any]]:
+        """The requests that have ended. The server may be writing the last line."""
+        return [json.loads(line) for line in self.audit.read_text().split("\n")[:-1]]
+
+    def writes(self, path: str) -> Counter[str]:
+        """How often each object below this path was written."""
+        changes = (each for each in self.audited() if each["verb"] not in ("get", "list", "watch"))
+        done = (
+            each for each in changes if each["requestURI"].startswith(path) and each["responseStatus"]["code"] < 300
+        )
+        return Counter(each["objectRef"]["name"] for each in done)
+
+    def ready(self) -> bool:
+        try:
+            return bool(self.request("GET", "/readyz") == "ok")
+        except (OSError, RefusedError):
+            return False
+
+
+def _message(body: bytes) -> str:
+    try:
+        return str(json.loads(body)["message"])
+    except (ValueError, KeyError, TypeError):
+        return body.decode(errors="replace")
+
+
+class Processes:
+    """Children of the test run, stopped in reverse order."""
+
+    def __init__(self, logs: Path) -> None:
+        self._logs = logs
+        self._running: list[subprocess.Popen[bytes]] = []
+
+    def start(self, name: str, *command: str | Path) -> None:
+        with (self._logs / f"{name}.log").open("wb") as log:
+            self._running.append(subprocess.Popen([str(part) for part in command], stdout=log, stderr=log))
+
+    def stop(self) -> None:
+        for process in reversed(self._running):
+            process.terminate()
+            try:
+                process.wait(10)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+
+
+@contextmanager
+def running_control_plane(home: Path) -> Iterator[Server]:
+    """With the Federation CRD installed. It keeps its data in `home`, and continues from what is there."""
+    etcd, apiserver, manager = (BINARIES / name for name in PROGRAMS)
+    is_new = not (home / "etcd").exists()
+    etcd_url, peer_url, port = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}", free_port()
+    subprocess.run(["openssl", "genrsa", "-out", home / "sa.key", "2048"], check=True, capture_output=True)
+    (home / "tokens.csv").write_text(
+        f'{TOKEN},admin,admin,"system:masters"\n{OPERATOR_TOKEN},operator,operator,"system:masters"\n'
+    )
+    (home / "audit-policy.yaml").write_text(AUDIT_POLICY)
+    server = Server(
+        f"https://127.0.0.1:{port}", home / "kubeconfig", home / "pki" / "apiserver.crt", home / "audit.log"
+    )
+    server.kubeconfig.write_text(kubeconfig_text(server))
+    processes = Processes(home)
+    try:
+        processes.start(
+            "etcd", etcd, "--data-dir", home / "etcd", "--unsafe-no-fsync",
+            "--listen-client-urls", etcd_url, "--advertise-client-urls", etcd_url,
+            "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
+            "--initial-cluster", f"default={peer_url}",
+        )  # fmt: skip
+        processes.start(
+            "apiserver", apiserver, f"--etcd-servers={etcd_url}", f"--secure-port={port}",
+            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--cert-dir={home / 'pki'}",
+            f"--service-account-key-file={home / 'sa.key'}", f"--service-account-signing-key-file={home / 'sa.key'}",
+            "--service-account-issuer=https://kubernetes.default.svc", f"--token-auth-file={home / 'tokens.csv'}",
+            "--authorization-mode=RBAC", "--service-cluster-ip-range=10.97.0.0/16",
+            f"--audit-policy-file={home / 'audit-policy.yaml'}", f"--audit-log-path={server.audit}",
+        )  # fmt: skip
+        eventually(server.ready, "the API server is ready", 60)
+        processes.start(
+            "controller-manager", manager, f"--kubeconfig={server.kubeconfig}", "--leader-elect=false",
+            f"--controllers={','.join(CONTROLLERS)}", "--secure-port=0", "--kube-api-qps=200",
+            f"--service-account-private-key-file={home / 'sa.key'}", *(["--port=0"] if server.minor < 24 else []),
+        )  # fmt: skip
+        if is_new:
+            install(server, crd(rules=server.accepts_rules))
+        eventually(lambda: _exists(server, "serviceaccounts/default"), "the default service account")
+        yield server
+    finally:
+        processes.stop()
+
+
+def install(server: Server, definition: dict[str, Any]) -> None:
+    """Create a CRD and wait until its objects can be written."""
+    name = definition["metadata"]["name"]
+    server.request("POST", CRDS, definition)
+
+    def established() -> bool:
+        conditions = server.request("GET", f"{CRDS}/{name}").get("status", {}).get("conditions") or []
+        return any(c["type"] == "Established" and c["status"] == "True" for c in conditions)
+
+    def served() -> bool:
+        try:
+            server.request("GET", "/apis/metisfl.dev/v1alpha1/namespaces/default/federations")
+        except RefusedError:
+            return False
+        return True
+
+    eventually(established, f"CRD {name} is established")
+    eventually(served, f"{name} are served")
+
+
+def _exists(server: Server, path: str) -> bool:
+    try:
+        server.request("GET", f"/api/v1/namespaces/default/{path}")
+    except RefusedError:
+        return False
+    return True
+
+
+def kubeconfig_text(server: Server, token: str = TOKEN) -> str:
+    return yaml.safe_dump(
+        {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "metisfl-test",
+            "clusters": [
+                {"name": "c", "cluster": {"server": server.url, "certificate-authority": str(server.ca)}},
+            ],
+            "users": [{"name": "admin", "user": {"token": token}}],
+            "contexts": [{"name": "metisfl-test", "context": {"cluster": "c", "user": "admin"}}],
+        }
+    )

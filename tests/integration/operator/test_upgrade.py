@@ -1,0 +1,150 @@
+"""A federation that has started keeps its pods through an upgrade of the operator, until its owner asks."""
+
+import re
+import shutil
+from dataclasses import replace
+
+import pytest
+from helm_python.errors import HelmError
+
+from metisfl_driver.cluster.formatting import details, holds
+from tests.integration.operator.installation import CHART, own_values, replica
+from tests.integration.operator.world import FEDERATION, PODS
+from tests.integration.released.conftest import fifth_release  # noqa: F401 - a fixture
+from tests.waiting import eventually
+
+OLD = {"example.test/controller:1", "example.test/learner:1"}
+NEW = {"example.test/controller:2", "example.test/learner:2"}
+ROLES = ("operator", "controller", "learner")
+
+
+def upgrade(world, version=2, **changes):
+    named = {f"{role}_image": f"example.test/{role}:{version}" for role in ("controller", "learner")}
+    world.reconciler = replace(world.reconciler, settings=replace(world.reconciler.settings, **named, **changes))
+    world.reconcile()
+
+
+def ask(space, name="demo"):
+    space.patch("federations", name, {"metadata": {"annotations": {"metisfl.dev/upgrade-requested-at": "today"}}})
+
+
+def contents(space, kind, field):
+    items = space.server.request("GET", space.path(kind) + "?labelSelector=metisfl.dev/federation")["items"]
+    return {each["metadata"]["name"]: (each["metadata"]["uid"], each[field]) for each in items}
+
+
+def images(space):
+    pods = (spec["template"]["spec"] for _, spec in contents(space, "statefulsets", "spec").values())
+    return {container["image"] for pod in pods for container in pod["containers"]}
+
+
+def is_offered(space, name="demo"):
+    return holds(space.get("federations", name), "UpgradeAvailable")
+
+
+def test_pods_stay_until_the_owner_asks(world, tmp_path):
+    world.start()
+    space, before = world.space, contents(world.space, "statefulsets", "spec")
+    assert not is_offered(space)
+    upgrade(world, log_format="text", run_as_user=None, image_pull_policy="Always", pull_secrets=tmp_path)
+    assert contents(space, "statefulsets", "spec") == before
+    assert '"example.test/learner:2" (now "example.test/learner:1")' in str(details(space.get("federations", "demo")))
+    assert ("Normal", "NewerPodSettings") in [event[:2] for event in space.events()]
+    space.delete("configmaps", "demo-controller")
+    world.reconcile()
+    assert contents(space, "statefulsets", "spec") == before
+    ask(space)
+    world.reconcile()
+    assert images(space) == NEW
+    assert not is_offered(space)
+    space.patch("federations", "demo", {"status": {"startTime": "2024-05-01T10:00:00Z"}}, "status")
+    upgrade(world, 3)
+    assert images(space) == NEW, "a request counts once"
+
+
+def test_edits_suspension_and_repairs_keep_the_images(world):
+    world.start()
+    world.controller.document = world.controller.document.model_copy(update={"start_time": world.clock[0]})
+    world.edit(suspend=True)
+    world.reconcile()
+    world.space.pods()
+    world.space.delete("statefulsets", "demo-controller")
+    upgrade(world)
+    world.edit(suspend=False, learnerGroups=[{"name": "c"}])
+    world.reconcile()
+    assert images(world.space) == OLD
+
+
+def test_a_federation_that_cannot_start_follows_the_operator(world):
+    world.federate()
+    world.reconcile()
+    world.space.pods(*PODS)
+    world.space.pod_runs("demo-controller-0")
+    upgrade(world)
+    assert images(world.space) == NEW
+
+
+def test_the_operator_can_upgrade_all_federations_at_once(world):
+    world.start()
+    upgrade(world, upgrade_at_once=True)
+    assert images(world.space) == NEW
+
+
+def test_no_upgrade_is_offered_for_images_that_the_spec_names(world):
+    groups = [group | {"image": "own:1"} for group in FEDERATION["spec"]["learnerGroups"]]
+    world.start(controller={"image": "own:1"}, learnerGroups=groups)
+    upgrade(world)
+    assert not is_offered(world.space)
+
+
+SPECS = {
+    "plain": {},
+    "tree": {"learnerGroups": [{"name": "a", "replicas": 2, "aggregator": {"learners": 2}}]},
+    "custom": {
+        "learner": {"entrypoint": "mod:Class", "sourceRef": {"name": "code"}},
+        "aggregation": {"deterministic": True},
+        "controller": {"protectFromEviction": True, "securityContext": {"runAsUser": 7}},
+        "learnerGroups": [{"name": "a", "storage": {"size": "1Gi"}}, {"name": "b", "image": "own:1"}],
+    },
+}
+
+
+@pytest.mark.parametrize("reuse_values", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_an_upgrade_from_the_last_release_changes_no_pod(helm, namespace, tmp_path, fifth_release, reuse_values):  # noqa: F811
+    server, space = namespace.server, namespace
+    chart = shutil.copytree(CHART, tmp_path / "metisfl")
+    (chart / "Chart.yaml").write_text(re.sub(r"ersion: \d.*", "ersion: 9.0.0", (CHART / "Chart.yaml").read_text()))
+    named = {role: f"example.test/team/metisfl-{role}:0.4.0" for role in ROLES}
+    values = own_values(space.name) | {"images": {**named, "pullSecrets": [{"name": "registry"}]}}
+    helm.install(fifth_release.folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
+    space.create("configmaps", {"metadata": {"name": "code"}, "data": {"mod.py": "class Class: ..."}})
+    for name, spec in SPECS.items():
+        space.create("federations", FEDERATION | {"metadata": {"name": name}, "spec": FEDERATION["spec"] | spec})
+    with replica(server, space.name, tmp_path, fifth_release.environment):
+        eventually(lambda: len(space.names("pods")) == 14, "all pods", 60, state=lambda: str(space.names("pods")))
+    for name in SPECS:
+        space.patch("federations", name, {"status": {"startTime": "2024-05-01T10:00:00Z", "currentRound": 3}}, "status")
+
+    def what_pods_use():
+        fields = {"statefulsets": "spec", "pods": "spec", "configmaps": "data", "secrets": "data", "services": "spec"}
+        return {kind: contents(space, kind, field) for kind, field in fields.items()}
+
+    def is_labelled():
+        found = server.request("GET", space.path("statefulsets"))["items"]
+        return all("team" in each["metadata"]["labels"] for each in found)
+
+    before = what_pods_use()
+    with pytest.raises(HelmError, match=r"would keep the image .* --set images.registry=example.test/team,"):
+        helm.upgrade(chart, "metisfl", {}, reuse_values=reuse_values)
+    changes = {"images": {"registry": "example.test/team"}, "commonLabels": {"team": "a"}, "runAsUser": 2000}
+    if reuse_values:
+        changes["images"] |= dict.fromkeys(("tag", *ROLES), "")
+    helm.upgrade(chart, "metisfl", changes if reuse_values else values | changes, reuse_values=reuse_values)
+    with replica(server, space.name, tmp_path) as new:
+        eventually(lambda: is_labelled() and all(is_offered(space, name) for name in SPECS), "the new operator", 60)
+        assert what_pods_use() == before
+        for name in SPECS:
+            ask(space, name)
+        wanted = {"own:1", *(f"example.test/team/metisfl-{role}:9.0.0" for role in ROLES[1:])}
+        eventually(lambda: images(space) == wanted, "the new images, also behind aggregators")
+    assert "forbidden" not in new.log.read_text().lower()
