@@ -1,4 +1,5 @@
-"""What NetworkPolicies let through, tried out by pods, where the cluster's network enforces them, as kind's does."""
+"""What NetworkPolicies let through. Pods try it out where the network enforces them, as kind's does. In hack/cluster,
+their connections are recorded and compared with the policies."""
 
 from __future__ import annotations
 
@@ -7,6 +8,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+
+from tests.cluster.federations.connections import TABLE, recorded
 
 Run = Callable[[dict[str, Any]], str]
 Example = Callable[..., dict[str, Any]]
@@ -32,6 +35,44 @@ def test_only_those_who_have_to_reach_a_controller(
     assert reaches(lab, images["learner"], PROMETHEUS, host, HTTP)
     assert not reaches(lab, images["learner"], LEARNER, host, HTTP)
     assert not reaches(lab, images["learner"], {"app.kubernetes.io/name": "stranger"}, host, GRPC)
+
+
+@pytest.mark.alone
+@pytest.mark.slow
+def test_the_policies_allow_every_connection_that_pods_make(
+    tiny: Any, other_lab: Any, images: Any, cluster: Any
+) -> None:
+    if not (cluster.is_ours and TABLE.exists()):
+        pytest.skip(f"connections are recorded from {TABLE} of the node of hack/cluster")
+    lab = tiny.lab
+    groups = [{"name": "a"}, {"name": "judge", "role": "Evaluator"}, {"name": "region", "aggregator": {"learners": 1}}]
+    (own,) = json.loads(lab.kubectl("get", "pods", "-n", "metisfl-system", "-o", "json"))["items"]
+    host = f"next-controller.{lab.namespace}.svc"
+    with recorded(lab.kubectl, {lab.namespace, "metisfl-system"}) as connections:
+        tiny.code("f")
+        tiny.start("f", {}, learnerGroups=groups)
+        assert tiny.until_ended("f", 2) == 2
+        tiny.code("next")
+        tiny.start("next", {}, initialModel={"from": "Federation", "federation": "f"})
+        assert tiny.until_ended("next", 2) == 4
+        assert reaches(other_lab, images["learner"], PROMETHEUS, host, HTTP)
+        assert reaches(other_lab, images["learner"], PROMETHEUS, own["status"]["podIP"], 8082)
+        # The comparison must find this one: the labels of a learner, but in another namespace.
+        assert reaches(other_lab, images["learner"], LEARNER | {"metisfl.dev/federation": "next"}, host, GRPC)
+    policies = json.loads(lab.kubectl("get", "networkpolicies", "-A", "-o", "json"))["items"]
+    assert {str(each) for each in connections if not each.is_allowed(policies)} == {"probe > next-controller-0:50051"}
+    assert {str(each).replace(own["metadata"]["name"], "operator") for each in connections} >= {
+        "f-a-0 > f-controller-0:50051",
+        "f-judge-0 > f-controller-0:50051",
+        "f-region-0-controller-0 > f-controller-0:50051",
+        "f-region-0-learners-0 > f-region-0-controller-0:50051",
+        "next-a-0 > next-controller-0:50051",
+        "next-controller-0 > f-controller-0:8080",
+        "next-controller-0 > node:53",
+        "operator > f-controller-0:8080",
+        "probe > next-controller-0:8080",
+        "probe > operator:8082",
+    }
 
 
 def reaches(lab: Any, image: str, labels: dict[str, str], host: str, port: int) -> bool:

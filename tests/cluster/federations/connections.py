@@ -1,0 +1,75 @@
+"""Records the connections of pods from the kernel's connection tracking. The node must be this machine."""
+
+from __future__ import annotations
+
+import json
+import re
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tests.network_policies import Json, Peer, admits
+
+TABLE = Path("/proc/net/nf_conntrack")
+# The source of the reply is the pod behind a Service. Policies apply to that address and port.
+_ENTRY = re.compile(r" (tcp|udp) .*? src=(\S+) .* src=(\S+) dst=\S+ sport=(\d+)")
+_SECONDS = 0.5
+"""The kernel keeps an entry for at least ten seconds after its connection has been closed."""
+
+
+@dataclass(frozen=True)
+class Connection:
+    source: Peer
+    target: Peer
+    port: int
+    protocol: str
+
+    def is_allowed(self, policies: list[Json]) -> bool:
+        """Kubernetes always allows connections from a pod's own node, such as the kubelet's probes."""
+        return self.source.name == "node" or (
+            admits(policies, "egress", self.source, self.target, self.port, self.protocol)
+            and admits(policies, "ingress", self.target, self.source, self.port, self.protocol)
+        )
+
+    def __str__(self) -> str:
+        return f"{self.source.name} > {self.target.name}:{self.port}"
+
+
+@contextmanager
+def recorded(kubectl: Any, namespaces: set[str]) -> Iterator[list[Connection]]:
+    """After the block, the list has the connections from and to the pods of these namespaces."""
+    entries: set[tuple[str, ...]] = set()
+    peers: dict[str, Peer] = {}
+    stop = threading.Event()
+
+    def record() -> None:
+        is_last = False
+        while not is_last:
+            is_last = stop.wait(_SECONDS)
+            entries.update(_ENTRY.findall(TABLE.read_text()))
+            peers.update((peer.address, peer) for peer in _peers(kubectl))
+
+    connections: list[Connection] = []
+    with ThreadPoolExecutor(1) as thread:
+        recording = thread.submit(record)
+        try:
+            yield connections
+        finally:
+            stop.set()
+        recording.result()
+    for protocol, *addresses, port in sorted(entries):
+        source, target = (peers.get(each, Peer(each, name=each)) for each in addresses)
+        if namespaces & {source.namespace, target.namespace}:
+            connections.append(Connection(source, target, int(port), protocol.upper()))
+
+
+def _peers(kubectl: Any) -> Iterator[Peer]:
+    for pod in json.loads(kubectl("get", "pods", "-A", "-o", "json"))["items"]:
+        meta, status = pod["metadata"], pod["status"]
+        if "podIP" in status:
+            yield Peer(status["podIP"], meta["namespace"], meta.get("labels", {}), meta["name"])
+            yield Peer(status["hostIP"], name="node")
