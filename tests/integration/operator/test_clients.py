@@ -19,15 +19,17 @@ from metisfl_cli.commands.status import status
 from metisfl_driver.cluster import access
 from metisfl_operator.kube import KubeClient, KubeError
 from metisfl_operator.reconcile.kept_logs import BYTES_OF_EACH
-from tests.integration.operator.test_rights import RBAC, ROOT
+from tests.integration.operator.installation import CHART
 from tests.integration.operator.world import FEDERATION, World
 from tests.waiting import eventually
+
+RBAC = "/apis/rbac.authorization.k8s.io/v1/namespaces"
 
 
 @pytest.fixture
 def in_a_pod(namespace: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The files and variables of a pod whose ServiceAccount has the chart's role for clients, and no kubeconfig."""
-    with Chart.load(ROOT / "charts" / "metisfl") as chart:
+    with Chart.load(CHART) as chart:
         rendered = chart.render({"namespaces": [namespace.name]}, name="metisfl", namespace=namespace.name)
     role = yaml.safe_load(rendered["metisfl/templates/client-role.yaml"])
     binding = {
