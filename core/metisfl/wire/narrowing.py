@@ -7,7 +7,7 @@ are flat and have a floating-point dtype. `metisfl.wire.codecs` describes each f
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -31,6 +31,12 @@ _TILE = 1 << 16
 """Number of elements per tile: a multiple of BLOCK, with temporary arrays that fit the cache."""
 
 _BLOCK_STARTS = np.arange(0, _TILE, BLOCK)
+
+# The exponents of normal float16 numbers, with the bias of float32.
+_SMALLEST_HALF_EXPONENT, _LARGEST_HALF_EXPONENT = 127 - 14, 127 + 15
+
+_SMALLEST_HALF_EXPONENTS = np.full(_TILE, _SMALLEST_HALF_EXPONENT, np.uint32)
+"""`np.maximum` is several times as fast with an array as with a number."""
 
 BFLOAT16 = np.dtype(ml_dtypes.bfloat16)
 
@@ -97,11 +103,27 @@ def from_bfloat16(halves: NDArray[np.uint16], out: Array) -> None:
 
 
 def to_float16(source: Floats, halves: NDArray[np.uint16]) -> None:
-    """Round to nearest even, and to infinity outside of float16's range."""
-    out = halves.view(np.float16)
+    """Round to nearest even, and to infinity outside of float16's range.
+
+    NumPy converts one value at a time, and subnormal results, which are common in updates, take longest. Here, an
+    addition does the rounding: float32 has 13 more bits, so a number that is 2^13 times as large as x has the spacing
+    that float16 has at x. If that number has float16's exponent in its low bits, the sum's low bits are the result.
+    """
+    scratch = np.empty((2, min(_TILE, source.size)), np.float32)
     for tile, values in source.tiles():
-        with np.errstate(over="ignore", under="ignore"):
-            out[tile] = values
+        out, (magnitudes, addend) = halves[tile], scratch[:, : values.size]
+        bits = addend.view(np.uint32)
+        np.right_shift(np.abs(values, out=magnitudes).view(np.uint32), 23, out=bits)
+        if bits.max() > _LARGEST_HALF_EXPONENT:
+            with np.errstate(over="ignore", under="ignore"):
+                out.view(np.float16)[...] = values
+            continue
+        np.maximum(bits, _SMALLEST_HALF_EXPONENTS[: bits.size], out=bits)
+        bits *= 1 << 23 | 1 << 10
+        bits += (13 << 23) - (_SMALLEST_HALF_EXPONENT << 10)
+        addend += magnitudes
+        np.copyto(out, bits, casting="unsafe")
+        out |= np.multiply(np.signbit(values).view(np.uint8), 1 << 15, dtype=np.uint16)
 
 
 def from_float16(halves: NDArray[np.uint16], out: Array) -> None:
@@ -115,22 +137,40 @@ def to_int8(source: Floats, codes: NDArray[np.int8], scales: NDArray[np.float32]
     A block with NaN or infinity gets the scale NaN and codes 0. A block whose values are too small gets scale 0 and
     codes 0.
     """
+    for tile, rounded in _quantized(source, scales, _int8_scales):
+        codes[tile] = rounded[: tile.stop - tile.start]
+
+
+def _int8_scales(largest: Array) -> Array:
+    return np.where(np.isfinite(largest), np.minimum(largest / np.float32(127), LARGEST_SCALE), np.float32(np.nan))
+
+
+def _int4_scales(largest: Array) -> Array:
+    scale = largest / np.float32(7)
+    return np.where(scale <= LARGEST_INT4_SCALE, scale, np.float32(np.nan))
+
+
+def _quantized(
+    source: Floats, scales: NDArray[np.float32], scales_of: Callable[[Array], Array]
+) -> Iterator[tuple[slice, NDArray[np.float32]]]:
+    """Fill `scales`, and yield each tile's codes, padded to whole blocks. The next tile overwrites them.
+
+    `scales_of`: the scales for the blocks' largest magnitudes, with NaN for blocks that cannot be encoded.
+    """
+    scratch = np.empty(min(_TILE, BLOCK * scales.size), np.float32)
     for tile, values in source.tiles():
-        blocks = -(-values.size // BLOCK)
-        padded = np.zeros((blocks, BLOCK), np.float32)
-        padded.reshape(-1)[: values.size] = values
-        with np.errstate(invalid="ignore", under="ignore"):
-            scale = np.abs(padded).max(axis=1) / np.float32(127)
-        finite = np.isfinite(scale)
-        scale = np.minimum(scale, LARGEST_SCALE)
-        scale[finite & (scale < SMALLEST_SCALE)] = 0
-        usable = finite & (scale > 0)
-        divisor = np.where(usable, scale, np.float32(1))[:, None]
-        padded[~usable] = 0
-        np.rint(np.divide(padded, divisor, out=padded), out=padded)
-        codes[tile] = padded.reshape(-1)[: values.size]
-        scale[~finite] = np.nan
+        if values.size % BLOCK:
+            values = np.pad(values, (0, -values.size % BLOCK))
+        work, blocks = scratch[: values.size], values.size // BLOCK
+        # Magnitudes are ordered like their bits, with NaN as the largest. This is four times as fast as max(axis=1).
+        largest = np.maximum.reduceat(np.abs(values, out=work).view(np.int32), _BLOCK_STARTS[:blocks])
+        with np.errstate(all="ignore"):
+            scale = scales_of(largest.view(np.float32))
+            np.divide(values.reshape(blocks, BLOCK), scale[:, None], out=work.reshape(blocks, BLOCK))
+            scale[scale < SMALLEST_SCALE] = 0
+            work.reshape(blocks, BLOCK)[~(scale > 0)] = 0
         scales[tile.start // BLOCK : tile.start // BLOCK + blocks] = scale
+        yield tile, np.rint(work, out=work)
 
 
 def from_int8(codes: NDArray[np.int8], scales: NDArray[np.float32], out: Array) -> None:
@@ -148,25 +188,12 @@ def to_int4(source: Floats, pairs: NDArray[np.uint8], scales: NDArray[np.float32
     A block with NaN, infinity or a scale above LARGEST_INT4_SCALE gets the scale NaN and codes 0. A block whose values
     are too small gets scale 0 and codes 0.
     """
-    scratch = np.empty(min(_TILE, BLOCK * scales.size), np.float32)
-    for tile, values in source.tiles():
-        if values.size % BLOCK:
-            values = np.pad(values, (0, -values.size % BLOCK))
-        work, blocks = scratch[: values.size], values.size // BLOCK
-        # Magnitudes are ordered like their bits, with NaN as the largest. This is four times as fast as max(axis=1).
-        largest = np.maximum.reduceat(np.abs(values, out=work).view(np.int32), _BLOCK_STARTS[:blocks])
-        with np.errstate(all="ignore"):
-            scale = largest.view(np.float32) / np.float32(7)
-            np.divide(values.reshape(blocks, BLOCK), scale[:, None], out=work.reshape(blocks, BLOCK))
-            small, fits = scale < SMALLEST_SCALE, scale <= LARGEST_INT4_SCALE
-        scale[small], scale[~fits] = 0, np.nan
-        work.reshape(blocks, BLOCK)[small | ~fits] = 0
-        two = np.rint(work, out=work).astype(np.int8).view(np.uint16)
+    for tile, rounded in _quantized(source, scales, _int4_scales):
+        two = rounded.astype(np.int8).view(np.uint16)
         two &= 0x0F0F
         two |= two >> 4
         packed = pairs[tile.start // 2 : -(-tile.stop // 2)]
         np.copyto(packed, two[: packed.size], casting="unsafe")
-        scales[tile.start // BLOCK : tile.start // BLOCK + blocks] = scale
 
 
 def from_int4(pairs: NDArray[np.uint8], scales: NDArray[np.float32], out: Array, base: Array | None = None) -> None:

@@ -335,3 +335,15 @@ def test_impossible_encodings_are_refused() -> None:
     with pytest.raises(CodecError, match="codec 99 is unknown"):
         Codec.of(99)
     assert [Codec.of(codec.number) for codec in Codec] == list(Codec)
+
+
+def test_float16_is_rounded_as_numpy_does_at_every_value_and_tie() -> None:
+    exact = np.arange(0x7C00, dtype=np.uint16).view(np.float16).astype(np.float32)
+    ties = (exact + np.append(exact[1:], np.float32(65536))) / 2
+    near = [np.nextafter(each, np.float32(side)) for each in (exact, ties) for side in (-np.inf, np.inf)]
+    values = np.concatenate([sign * each for each in (exact, ties, *near) for sign in (1, -1)])
+    layout = Layout.of({"w": values})
+    with np.errstate(over="ignore"):
+        expected = values.astype(np.float16)
+    encoded = Encoding(layout, Codec.FLOAT16).encode(layout.pack({"w": values}))
+    np.testing.assert_array_equal(encoded.view(np.uint16), expected.view(np.uint16))
