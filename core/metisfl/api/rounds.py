@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
 
 from metisfl.api.documents import FederationDocument, RoundDocument
 
@@ -11,8 +10,8 @@ PAGE = 200
 """Number of rounds per request."""
 
 RECENT = 20
-"""Number of latest rounds to read again, because metrics of a version arrive after its round, and those of evaluators
-later still."""
+"""Maximum number of latest rounds to read again, because metrics of a version arrive after its round, and those of
+evaluators later still."""
 
 ReadRounds = Callable[[int, int], Sequence[RoundDocument]]
 """`GET /v1/rounds` with `after` and `limit`: rounds with higher numbers than the first, at most the second."""
@@ -35,18 +34,33 @@ class RoundLog:
 
     def __init__(self) -> None:
         self._rounds: list[RoundDocument] = []
-        self._as_of: Any = None
+        self._as_of: FederationDocument | None = None
 
     def follow(self, document: FederationDocument, read: ReadRounds) -> Sequence[RoundDocument]:
         """Read new rounds if `document` shows any, and return all rounds, oldest first. Raises what `read` raises;
         rounds that were read before are kept."""
-        as_of = (document.committed_rounds, document.metrics, document.evaluator_metrics)
-        if as_of != self._as_of:
-            kept = self._rounds[: max(0, min(len(self._rounds), document.committed_rounds) - RECENT)]
+        if self._as_of is None or _progress(document) != _progress(self._as_of):
+            kept = self._rounds[: self._unchanged(document)]
             self._rounds = kept + read_rounds(read, kept[-1].number if kept else 0)
-            self._as_of = as_of
+            self._as_of = document
         return self._rounds
+
+    def _unchanged(self, document: FederationDocument) -> int:
+        """Number of rounds that are not read again. Each one costs the controller time for each of its learners."""
+        before, known = self._as_of, min(len(self._rounds), document.committed_rounds)
+        old = max(0, known - RECENT)
+        if before is None or document.evaluator_metrics or document.committed_rounds < before.committed_rounds:
+            return old
+        if document.metrics == before.metrics:
+            return known
+        # Learners evaluate one version after the other.
+        first = min(metric.version for metric in (*before.metrics, *document.metrics)) if before.metrics else 0
+        return max(old, min(known, first - 1))
 
     @property
     def known(self) -> Sequence[RoundDocument]:
         return self._rounds
+
+
+def _progress(document: FederationDocument) -> object:
+    return document.committed_rounds, document.metrics, document.evaluator_metrics

@@ -61,7 +61,27 @@ def test_a_look_costs_what_is_new() -> None:
     assert controller.answered == []
     controller.commit(1)
     log.follow(controller.document, controller.read)
-    assert controller.answered == [RECENT + 1]
+    assert controller.answered == [1]
+
+
+@pytest.mark.parametrize(
+    ("field", "versions", "read_again"), [("metrics", (25, 26, 28), 6), ("evaluator_metrics", (25, 15, 28), RECENT)]
+)
+def test_only_rounds_that_may_have_new_metrics_are_read_again(
+    field: str, versions: tuple[int, ...], read_again: int
+) -> None:
+    controller, log = Controller(), RoundLog()
+    controller.commit(30)
+
+    def evaluate(version: int) -> FederationDocument:
+        update = {field: [MetricValue(name="accuracy", value=0.5, version=version, examples=10)]}
+        controller.rounds[version - 1] = controller.rounds[version - 1].model_copy(update=update)
+        return controller.document.model_copy(update=update)
+
+    log.follow(evaluate(versions[0]), controller.read)
+    evaluate(versions[1])
+    assert log.follow(evaluate(versions[2]), controller.read) == controller.rounds
+    assert controller.answered == [30, read_again]
 
 
 def test_metrics_that_come_after_their_round_are_seen() -> None:
