@@ -15,7 +15,7 @@ from typing import TypeAlias
 import grpc
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire.frames import Attached, Chunk, ChunkFrame, FrameError, PackedChunk
+from metisfl.wire.frames import Chunk, ChunkFrame, FrameError, PackedChunk, WholeUpload
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learner_calls import Arriving, Attempt, LearnerCalls, NotTakenError, TooEarlyError
@@ -29,7 +29,7 @@ LAST_SECONDS = 0.2
 """Delay between the last receipt of a stream and its end, because HAProxy may otherwise lose what was sent just before
 the end."""
 
-Message: TypeAlias = pb.UploadRequest | Chunk | FrameError
+Message: TypeAlias = pb.UploadRequest | WholeUpload | Chunk | FrameError
 Messages: TypeAlias = AsyncIterator[Message]
 Begin: TypeAlias = Callable[[Messages, Context], Awaitable[Message | None]]
 
@@ -55,7 +55,7 @@ class UploadCall:
         first = await begin(messages, context)
         if first is None:
             return False
-        if not isinstance(first, pb.UploadRequest) or first.WhichOneof("part") != "header":
+        if not (isinstance(first, WholeUpload) or (isinstance(first, pb.UploadRequest) and first.HasField("header"))):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, "an upload must begin with its header")
         calls, header, whole = self._calls, first.header, False
         attempt = Attempt(await holder(self._conductor, self._authorizer, header.lease_id, context), header.lease_id)
@@ -106,7 +106,7 @@ class UploadCall:
                         continue
                     if isinstance(message, FrameError):
                         raise message
-                    if message.WhichOneof("part") != "finish":
+                    if isinstance(message, WholeUpload) or not message.HasField("finish"):
                         raise UploadError("a header must be sent once, as the first message")
                     stall.reschedule(None)
                     await upload.settled()
@@ -129,14 +129,14 @@ class UploadCall:
 
 
 async def _grant(
-    upload: Arriving, attempt: Attempt, first: pb.UploadRequest, messages: Messages, context: Context
+    upload: Arriving, attempt: Attempt, first: pb.UploadRequest | WholeUpload, messages: Messages, context: Context
 ) -> Messages:
     """Agree on where the upload starts. Returns its further messages."""
     if not first.header.granted or first.header.kind == pb.UPLOAD_KIND_FROZEN:
         await context.write(pb.UploadResponse(grant=pb.Grant(offsets=upload.arriving.offsets)))
         return messages
     attempt.start_again(upload)
-    return Attached(pb.UploadRequest, first.attached) if first.attached else messages
+    return first.attached if isinstance(first, WholeUpload) else messages
 
 
 def _extend(stall: asyncio.Timeout) -> None:

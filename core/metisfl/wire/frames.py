@@ -17,11 +17,15 @@ With codec Float32, a byte is copied in these steps. Those in brackets happen in
     fold                  none
     download, controller  into chunk messages, once for each version [into gRPC's slices and the socket, per learner]
     download, learner     [out of the socket, into a growing buffer, into Python's bytes] into the model's buffer
+
+A transfer that is attached to another message is also copied into that message, and a learner copies it twice out of
+its task.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Generic, Self, TypeAlias, TypeVar
@@ -36,9 +40,12 @@ from metisfl.wire.limits import CHUNK_BYTES
 M = TypeVar("M", controller_pb2.UploadRequest, controller_pb2.DownloadResponse)
 
 # A field's number, and its form: 0 varint, 1 eight bytes, 2 length and content.
-_CHUNK_TAG = 3 << 3 | 2
+_HEADER_TAG, _CHUNK_TAG, _ATTACHED_TAG = 1 << 3 | 2, 3 << 3 | 2, 4 << 3 | 2
 _SECTION_TAG, _OFFSET_TAG, _CHECKSUM_TAG, _COMPRESSION_TAG, _DATA_TAG = 1 << 3, 2 << 3, 3 << 3 | 1, 4 << 3, 15 << 3 | 2
 _FIXED64 = struct.Struct("<Q")
+
+_MAX_DETACHED = 8
+"""A valid upload has fewer attached messages. Millions of empty ones must not keep a loop in Python busy."""
 
 
 class FrameError(ValueError):
@@ -140,14 +147,14 @@ def encode_section(section: int, content: memoryview, start: int = 0, packer: Zs
         yield encode_chunk(section, offset, content[offset : offset + CHUNK_BYTES], packer)
 
 
-def decoder(message: type[M], *, verify: bool = True) -> Callable[[bytes], M | Chunk | FrameError]:
+def decoder(message: type[M], *, verify: bool = True) -> Callable[[bytes | memoryview], M | Chunk | FrameError]:
     """A deserialiser for a stream message. It returns a ChunkFrame or PackedChunk for chunks, the protobuf message for
     others, and a FrameError for invalid bytes and, with `verify`, for chunks with a wrong checksum."""
 
-    def decode(wire: bytes) -> M | Chunk | FrameError:
+    def decode(wire: bytes | memoryview) -> M | Chunk | FrameError:
         try:
             if (chunk := _read_chunk(memoryview(wire))) is None:
-                parsed = message.FromString(wire)
+                parsed = message.FromString(bytes(wire))
                 if not parsed.HasField("chunk"):
                     return parsed
                 part = parsed.chunk
@@ -175,16 +182,58 @@ def attachment(field: int, messages: Iterable[bytes]) -> list[bytes]:
 class Attached(Generic[M]):
     """The messages of a transfer that are attached to another message, as if they arrived on a stream."""
 
-    def __init__(self, message: type[M], attached: Iterable[bytes]) -> None:
-        self._messages: Iterator[M | Chunk | FrameError] = map(decoder(message), attached)
+    def __init__(self, message: type[M], attached: Iterable[bytes | memoryview], *, verify: bool = True) -> None:
+        self._decode: Callable[[bytes | memoryview], M | Chunk | FrameError] = decoder(message, verify=verify)
+        self._unread = deque(attached)
+        """Their memory is freed when they have been read, so that the next transfer can use it while it is cached."""
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> M | Chunk | FrameError:
-        if (message := next(self._messages, None)) is None:
+        if not self._unread:
             raise StopAsyncIteration
+        return self._decode(self._unread.popleft())
+
+
+@dataclass(frozen=True)
+class WholeUpload:
+    """A header with the messages that were attached to it."""
+
+    header: controller_pb2.UploadHeader
+    attached: Attached[controller_pb2.UploadRequest]
+
+
+_decode_request = decoder(controller_pb2.UploadRequest, verify=False)
+
+
+def decode_upload(wire: bytes) -> controller_pb2.UploadRequest | WholeUpload | Chunk | FrameError:
+    """The deserialiser of Upload streams. The receiver verifies the chunks, because it may do that in a thread."""
+    rest, attached = _detach(memoryview(wire))
+    message = _decode_request(rest)
+    if not isinstance(message, controller_pb2.UploadRequest) or not message.HasField("header"):
         return message
+    if messages := attached or message.attached:
+        return WholeUpload(message.header, Attached(controller_pb2.UploadRequest, messages, verify=False))
+    return message
+
+
+def _detach(wire: memoryview) -> tuple[memoryview, list[memoryview]]:
+    """Split an UploadRequest into its header's field and its attached messages, which protobuf would copy twice. A
+    message with another structure is returned whole."""
+    if wire[:1] != bytes((_HEADER_TAG,)):
+        return wire, []
+    attached: list[memoryview] = []
+    try:
+        length, start = _read_varint(wire, 1)
+        header_end = end = start + length
+        while end < len(wire) and wire[end] == _ATTACHED_TAG and len(attached) < _MAX_DETACHED:
+            length, start = _read_varint(wire, end + 1)
+            end = start + length
+            attached.append(wire[start:end])
+    except IndexError:
+        return wire, []
+    return (wire[:header_end], attached) if end == len(wire) else (wire, [])
 
 
 def _read_chunk(wire: memoryview) -> Chunk | None:

@@ -140,15 +140,7 @@ DOWNLOAD = Method(
     frames.encode,
     frames.decoder(pb.DownloadResponse),
 )
-UPLOAD = Method(
-    "Upload",
-    True,
-    True,
-    frames.encode,
-    frames.decoder(pb.UploadRequest, verify=False),  # the controller does that in a thread
-    _plain,
-    pb.UploadResponse.FromString,
-)
+UPLOAD = Method("Upload", True, True, frames.encode, frames.decode_upload, _plain, pb.UploadResponse.FromString)
 SUMS = Method("Sums", True, True, _plain, pb.SumMessage.FromString, _plain, pb.SumTask.FromString)
 LEAVE = Method("Leave", False, False, _plain, pb.LeaveRequest.FromString, _plain, pb.LeaveResponse.FromString)
 

@@ -337,3 +337,30 @@ def test_a_wrong_checksum_says_where() -> None:
     error = decode_upload(wire)
     assert isinstance(error, FrameError)
     assert str(error) == "the chunk at offset 64 of section 1 does not match its checksum"
+
+
+HEADER = pb.UploadRequest(header=pb.UploadHeader(task_id="t", granted=True)).SerializeToString()
+ATTACHED = pb.UploadRequest(attached=[frames.encode_chunk(0, 0, memoryview(b"x" * 200))]).SerializeToString()
+
+
+@pytest.mark.parametrize(
+    ("wire", "copied"),
+    [
+        pytest.param(HEADER + 2 * ATTACHED, False, id="usual"),
+        pytest.param(ATTACHED + HEADER + ATTACHED, True, id="another order"),
+        pytest.param(HEADER + ATTACHED + b"\x78\x01", True, id="an unknown field"),
+        pytest.param(HEADER + 20 * ATTACHED, True, id="many"),
+    ],
+)
+async def test_a_whole_upload_is_read_as_protobuf_reads_it(wire: bytes, copied: bool) -> None:
+    upload, expected = frames.decode_upload(wire), pb.UploadRequest.FromString(wire)
+    assert upload.header == expected.header
+    payloads = [chunk.data async for chunk in upload.attached]
+    assert payloads == [pb.UploadRequest.FromString(each).chunk.data for each in expected.attached]
+    assert (payloads[0].obj is not wire) == copied
+
+
+def test_a_whole_upload_that_is_cut_short_is_an_error() -> None:
+    wire = HEADER + ATTACHED
+    for length in set(range(1, len(wire))) - {len(HEADER)}:
+        assert isinstance(frames.decode_upload(wire[:length]), FrameError)
