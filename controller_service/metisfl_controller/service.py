@@ -198,10 +198,10 @@ async def create_conductor(
         configuration=configuration,
         uid=uid,
         registry=registry or Registry.of(federation.spec, configuration.plan, settings.lease_seconds),
-        engine=Engine(settings.threads, compiler),
+        engine=Engine(settings.threads, compiler, with_batches=not simulated),
         committed=committed,
         resumed=resumed,
-        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
+        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs up to a tenth.
         uploads=Uploads(memory, log, with_copier=federation.spec.security.tls.enabled),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,

@@ -19,7 +19,7 @@ from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.aggregation.kernels.flaws import Search
-from metisfl_controller.aggregation.memory import ModelMemory
+from metisfl_controller.aggregation.memory import SLOTS, ModelMemory
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.checks import check_report, declared_sections, declared_unsent_tensors
@@ -135,6 +135,11 @@ class Uploads:
         """Set if a full disk prevents all further uploads."""
         return self._staging.pool.failure if self._staging else None
 
+    @property
+    def max_batch(self) -> int:
+        """Number of complete uploads that may wait for each other, so that most slots are left for arriving ones."""
+        return max(1, self._staging.pool.plan.slots // SLOTS) if self._staging else 1
+
     def grant_in_advance(self, task_id: str, agreed: Sections, model: Layout) -> bool:
         """Whether the task's upload may be sent without waiting for a slot, because the budget has room for it in
         gRPC's buffers. If so, call `end_grant` when it has a slot or will not come."""
@@ -167,7 +172,7 @@ class Uploads:
         sections = declared_sections(header, agreed)
         unsent = ALL_SENT if agreed else declared_unsent_tensors(header.unsent, sections.model.layout)
         check_report(header.report, task.kind)
-        # A copy, because a part of a message keeps all of it in memory, with its attached chunks.
+        # A copy, because a part of a message keeps all of it in memory, with its layout.
         report = pb.TrainingReport.FromString(header.report.SerializeToString())
         if upload is not None and upload.sections.model.layout.digest != sections.model.layout.digest:
             upload.stream = None
