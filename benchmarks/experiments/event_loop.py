@@ -138,7 +138,8 @@ def main(learners: int, parameters: int, rounds: int, runs: int, py_spy: str | N
         seconds, whole, loop, memory = np.median(figures, axis=0)
         click.echo(
             f"{name}: round {seconds:.2f} s, controller {whole:.2f} CPU s and {memory:.0f} MB; "
-            f"the event loop has a share of {loop / whole:.2f}, and allows {gigabits / loop:.1f} Gbit/s"
+            f"the event loop takes {1000 * loop / learners:.2f} ms for each learner, "
+            f"has a share of {loop / whole:.2f}, and allows {gigabits / loop:.1f} Gbit/s"
         )
     if py_spy:
         held = np.median([measure_lock(learners, parameters, rounds, py_spy) for _ in range(runs)])

@@ -28,9 +28,10 @@ FIELDS = {
     "EnrollRequest": "certificateRequest ordinal instance",
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave",
-    "LearnerMessage": "ready heartbeat evaluation failure masking warnings",
+    "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout",
     "Heartbeat": "activity taskId progress",
+    "DelayedHeartbeat": "heartbeat ageMilliseconds",
     "Evaluation": "taskId modelVersion examples metrics undefinedMetrics onlyForMeans localBaseline sums",
     "TaskFailure": "taskId message budgetSpent refusedUpdate",
     "MaskingReply": "taskId keys shares opened confirmed",

@@ -22,19 +22,21 @@ class Activities:
 
     def __init__(self) -> None:
         self._changes: deque[Activity] = deque(maxlen=MAX_ACTIVITIES)
-        self._present: dict[str, str] = {}
+        self._present: dict[str, Activity] = {}
         self.newest = 0
         """Number of the last change."""
 
-    def note(self, learner: str, activity: str, now: float) -> None:
-        """Record the learner's activity at time `now`, if it has changed."""
-        if self._present.get(learner) != activity:
-            self._present[learner] = activity
+    def note(self, learner: str, activity: str, at: float) -> None:
+        """Record the learner's activity at time `at`, if it has changed. It never starts before the previous one."""
+        before = self._present.get(learner)
+        if before is None or before.activity != activity:
             self.newest += 1
-            self._changes.append(Activity(self.newest, learner, activity, now))
+            change = Activity(self.newest, learner, activity, at if before is None else max(at, before.started_at))
+            self._present[learner] = change
+            self._changes.append(change)
 
     def after(self, number: int, limit: int | None = None) -> Iterator[Activity]:
-        """Recorded changes with numbers above `number`, oldest first."""
+        """Recorded changes with numbers above `number`, in the order in which they were reported."""
         forgotten = self.newest - len(self._changes)
         first = max(0, number - forgotten)
         return islice(self._changes, first, None if limit is None else first + limit)

@@ -220,8 +220,9 @@ class Connections:
 
     # ---- being there
 
-    def heartbeat(self, learner: Learner, beat: pb.Heartbeat) -> None:
-        """A learner reports its activity. If its code does not respond, it counts as lost until it does."""
+    def heartbeat(self, learner: Learner, beat: pb.Heartbeat, age: float = 0.0) -> None:
+        """A learner reports its activity of `age` seconds ago. If its code does not respond, it counts as lost until it
+        does."""
         if self.hides_activity and not learner.evaluator:
             return
         learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
@@ -239,11 +240,11 @@ class Connections:
             learner.message = ""
             self.log.info("responds again", extra={"learner": learner.id})
             self.handle(_is_ready(learner, beat.task_id if beat.activity in _WORK else ""))
-        self._note_activity(learner)
+        self._note_activity(learner, age)
 
-    def _note_activity(self, learner: Learner) -> None:
+    def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
         if not self.hides_activity:  # the times of evaluators, too, would show how long rounds take
-            self.activities.note(learner.id, learner.activity, self.clock())
+            self.activities.note(learner.id, learner.activity, self.clock() - age)
 
     def _is_unresponsive(self, learner: Learner, beat: pb.Heartbeat) -> bool:
         """Learners of release 0.1.0 do not report this. For them, it is assumed if a task does not start after its

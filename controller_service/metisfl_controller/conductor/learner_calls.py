@@ -29,7 +29,7 @@ from metisfl.spec.studies import analyses_json
 from metisfl.wire.capabilities import announced as announced_capabilities
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.layout import Layout
-from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl.wire.limits import MAX_DELAYED_HEARTBEATS, MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
@@ -184,6 +184,8 @@ class LearnerCalls:
         """Any message after Ready. Raises UploadError if it is invalid."""
         conductor = self._conductor
         self.warn(learner, message.warnings)
+        for each in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
+            conductor.connections.heartbeat(learner, each.heartbeat, each.age_milliseconds / 1000)
         match message.WhichOneof("message"):
             case "heartbeat":
                 conductor.connections.heartbeat(learner, message.heartbeat)

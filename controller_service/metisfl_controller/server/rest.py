@@ -126,7 +126,7 @@ def build_app(conductor: Conductor, events: Events) -> FastAPI:
         found = await committed.in_store(lambda: store.learner_evaluations(since, limit))
         return [evaluation_document(evaluation) for evaluation in found]
 
-    @app.get("/v1/activities", summary="What learners did when, oldest first; the newest 20,000 changes are kept")
+    @app.get("/v1/activities", summary="What learners did when, as reported; the newest 20,000 changes are kept")
     async def activities(after: _AfterActivity = 0, limit: _ActivityLimit = 1000) -> list[ActivityDocument]:
         return [activity_document(each) for each in conductor.connections.activities.after(after, limit)]
 

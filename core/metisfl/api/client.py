@@ -61,7 +61,7 @@ class ControllerClient(Generic[R]):
         return self._read(Request("GET", "/v1/evaluations", {"since": since, "limit": limit}), list[EvaluationDocument])
 
     def activities(self) -> list[ActivityDocument]:
-        """The learners' most recent activities, oldest first."""
+        """The learners' most recent activities, with each learner's oldest first."""
         return self._read(Request("GET", "/v1/activities", {"limit": MAX_ACTIVITIES}), list[ActivityDocument])
 
     def statistics(self) -> StatisticsDocument:

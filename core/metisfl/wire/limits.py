@@ -31,6 +31,7 @@ MAX_COUNT = 1 << 48
 """Maximum number of examples and batches. Sums stay exact in float64 and fit the integers of a database."""
 
 MAX_HELD_TASKS = 16
+MAX_DELAYED_HEARTBEATS = 1_000
 MAX_ERROR_CHARACTERS = 4_000
 
 WARNING_REASON = r"[A-Z][A-Za-z0-9]{0,62}"

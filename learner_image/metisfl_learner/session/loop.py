@@ -24,6 +24,7 @@ from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.gate import Gate
+from metisfl_learner.session.delayed_heartbeats import DelayedHeartbeats
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.session.outbox import Outbox
 from metisfl_learner.session.published import ModelOutput
@@ -116,6 +117,8 @@ class Session:
         self._terms: Terms | None = None
         self._runner: TaskRunner | None = None
         self._served = False
+        self._trains = False
+        """Only then are heartbeats delayed. No further message may follow those of a final evaluation."""
         self._has_earlier_layout = False
         self._layout_refusal = ""
         """Why the controller has refused the learner's layout, once it tries that of an earlier release."""
@@ -300,7 +303,9 @@ class Session:
             self._retries.contact()
             self._served = True
             if task.kind == pb.TASK_KIND_TRAIN:
-                self._warnings.round = task.round
+                self._warnings.round, self._trains = task.round, True
+            elif task.kind == pb.TASK_KIND_EVALUATE:
+                self._trains = False
             for action in (actions := runner.tracker.receive(task)):
                 if isinstance(action, Stop):
                     return _End(action.reason, task)
@@ -316,10 +321,16 @@ class Session:
         for unacknowledged in runner.unacknowledged():
             self._outbox.put(unacknowledged)
         warnings = WarningSender(self._warnings, share_text=self._share_errors)
+        delayed = DelayedHeartbeats(max(lease.heartbeat_seconds, 1), time.monotonic())
         while True:
-            message = await self._outbox.get(max(lease.heartbeat_seconds, 1))
-            await stream.send(warnings.attach(message or runner.heartbeat()))
-            if message is not None:
+            queued = await self._outbox.get(delayed.due_at - time.monotonic())
+            message, now = warnings.attach(queued or runner.heartbeat()), time.monotonic()
+            if self._trains and message.HasField("evaluation"):
+                # The training has begun by now. In short rounds, the learner would otherwise always seem to evaluate.
+                delayed.delay(runner.heartbeat(), now)
+            if not (queued and self._trains and delayed.delay(message, now)):
+                await stream.send(delayed.attach(message, now))
+            if queued is not None:
                 self._outbox.done()
 
     async def _renew(self, runner: TaskRunner) -> None:

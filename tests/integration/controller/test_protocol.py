@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
 import grpc
@@ -623,6 +624,20 @@ async def test_a_learner_is_not_lost_while_it_loads_its_data(served: Any, stoppe
         await slow.open()
         assert (await slow.receive()).kind == pb.TASK_KIND_WAIT
         assert (await table.status())["learners"][0]["connected"]
+
+
+async def test_delayed_heartbeats_keep_their_times(training: Any, stopped_clock: Any) -> None:
+    async with training("a-0") as (table, (player,), _):
+        stopped_clock.advance(3)
+        message = pb.LearnerMessage(heartbeat=pb.Heartbeat(activity=pb.ACTIVITY_UPLOADING))
+        for activity, age in ((pb.ACTIVITY_EVALUATING, 2**64 - 1), (pb.ACTIVITY_TRAINING, 750)):
+            message.delayed.add(heartbeat=pb.Heartbeat(activity=activity), age_milliseconds=age)
+        await player.tell(message)
+        await table.until_status(lambda status: status["learners"][0]["activity"] == "Uploading")
+        listed = (await table.get("/v1/activities")).json()
+    starts = {each["activity"]: datetime.fromisoformat(each["startedAt"]) for each in listed}
+    seconds = {activity: (at - starts["Idle"]).total_seconds() for activity, at in starts.items()}
+    assert seconds == pytest.approx({"Idle": 0, "Evaluating": 0, "Training": 2.25, "Uploading": 3}, abs=1e-3)
 
 
 async def test_a_silent_learner_is_lost_and_the_round_goes_on(training: Any, stopped_clock: Any) -> None:

@@ -194,9 +194,10 @@ class FakeController:
 
     async def _take(self, requests: AsyncIterator[pb.LearnerMessage]) -> None:
         async for message in requests:
+            self.heartbeats += [each.heartbeat for each in message.delayed]
+            self._heartbeat_came.set()
             if message.WhichOneof("message") == "heartbeat":
                 self.heartbeats.append(message.heartbeat)
-                self._heartbeat_came.set()
             else:
                 self.messages.put_nowait(message)
 

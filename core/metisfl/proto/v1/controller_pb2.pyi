@@ -937,6 +937,7 @@ class LearnerMessage(_message.Message):
     FAILURE_FIELD_NUMBER: _builtins.int
     MASKING_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    DELAYED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def ready(self) -> Global___Ready: ...
     @_builtins.property
@@ -951,6 +952,10 @@ class LearnerMessage(_message.Message):
     def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___LearnerWarning]:
         """Any message can carry warnings. They are not a kind of message, because older controllers refuse unknown kinds."""
 
+    @_builtins.property
+    def delayed(self) -> _containers.RepeatedCompositeFieldContainer[Global___DelayedHeartbeat]:
+        """Any message after Ready can carry the heartbeats that have waited for it, oldest first. The last 1,000 are used."""
+
     def __init__(
         self,
         *,
@@ -960,10 +965,11 @@ class LearnerMessage(_message.Message):
         failure: Global___TaskFailure | None = ...,
         masking: Global___MaskingReply | None = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
+        delayed: _abc.Iterable[Global___DelayedHeartbeat] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed", "evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["ready", "heartbeat", "evaluation", "failure", "masking"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
@@ -1331,6 +1337,30 @@ class Heartbeat(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
+
+@_typing.final
+class DelayedHeartbeat(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HEARTBEAT_FIELD_NUMBER: _builtins.int
+    AGE_MILLISECONDS_FIELD_NUMBER: _builtins.int
+    age_milliseconds: _builtins.int
+    """How long it had waited when it was sent."""
+    @_builtins.property
+    def heartbeat(self) -> Global___Heartbeat: ...
+    def __init__(
+        self,
+        *,
+        heartbeat: Global___Heartbeat | None = ...,
+        age_milliseconds: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["heartbeat", b"heartbeat"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_milliseconds", b"age_milliseconds", "heartbeat", b"heartbeat"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DelayedHeartbeat: _TypeAlias = DelayedHeartbeat  # noqa: Y015
 
 @_typing.final
 class Evaluation(_message.Message):
