@@ -18,8 +18,8 @@ spec:
       annotations:
         description: Running federations continue. New federations do not start, and changes have no effect.
         runbook_url: docs/operations/alerts.md#metisfloperatorabsent
-        summary: Prometheus finds no MetisFL operator
-      expr: absent(metisfl_operator_watch_lag_seconds)
+        summary: Prometheus finds no active MetisFL operator
+      expr: absent(metisfl_operator_leader) or max(metisfl_operator_leader) == 0
       for: 5m
       labels:
         severity: warning

@@ -45,6 +45,9 @@ class OperatorMetrics:
         self._federations = Gauge(
             "metisfl_operator_federations", f"Federations by state: {', '.join(STATES)}", ("state",), registry=registry
         )
+        self.leader = Gauge(
+            "metisfl_operator_leader", "1 if this replica reconciles and reports the federations", registry=registry
+        )
         self._lag = Gauge(
             "metisfl_operator_watch_lag_seconds",
             "How long the watch has been behind the API server; 0 if it is up to date",

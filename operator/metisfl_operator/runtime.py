@@ -75,6 +75,7 @@ class Runtime:
         cache.on_change = follow_change
         # Only the leader reports federations, so that sums over all replicas count each of them once.
         metrics.follow(lambda: index.copy() if leads() else {}, resync.lag_seconds)
+        metrics.leader.set_function(leads)
         leadership = Leadership(lease, queue, cache) if lease else None
         return cls(queue, cache, index, resync, metrics, settings.metrics_port, leads, leadership)
 

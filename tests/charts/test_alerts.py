@@ -65,6 +65,8 @@ FAILED = {"Failed": "True QuorumNotReached", "Progressing": "False Failed", "Lea
 STARTING = {"LearnersReady": "False Starting", "Progressing": "True LearnersMissing"}
 HEALTHY = {
     **conditions((200, {})),
+    f"metisfl_operator_leader{{{OPERATOR}}}": "1x200",
+    'metisfl_operator_leader{namespace="metisfl-system", pod="standby"}': "0x200",
     f"metisfl_operator_watch_lag_seconds{{{OPERATOR}}}": "0x200",
     f'metisfl_operator_reconciles_total{{{OPERATOR}, result="error"}}': "3x200",
     f'metisfl_learners{{{FEDERATION}, state="participating"}}': "4x200",
@@ -78,7 +80,7 @@ HEALTHY = {
 FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
     # alert: what is different from HEALTHY, when to look, the labels that it fires with, its description
     "MetisflOperatorAbsent": (
-        {f"metisfl_operator_watch_lag_seconds{{{OPERATOR}}}": "0x3 _x200"},
+        {f"metisfl_operator_leader{{{OPERATOR}}}": "1x3 _x200"},
         "20m",
         {},
         "Running federations continue. New federations do not start, and changes have no effect.",
@@ -192,6 +194,10 @@ HISTORIES: dict[str, tuple[dict[str, str], dict[str, int]]] = {
     "a dead controller that two operators report, until its federation is deleted": (
         conditions((30, DEAD)) | conditions((30, DEAD), pod="operator-2"),
         {"MetisflControllerUnavailable": 25},
+    ),
+    "no replica is left": (
+        {name: "1x9 stale" for name in HEALTHY if "_leader" in name},
+        {"MetisflOperatorAbsent": 185},
     ),
     "learners that never start": (conditions((200, STARTING)), {"MetisflLearnersMissing": 140}),
     "a failure, and later an outage of the operator": (

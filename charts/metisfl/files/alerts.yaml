@@ -2,11 +2,11 @@ groups:
   - name: metisfl-operator
     rules:
       - alert: MetisflOperatorAbsent
-        expr: absent(metisfl_operator_watch_lag_seconds)
+        expr: absent(metisfl_operator_leader) or max(metisfl_operator_leader) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Prometheus finds no MetisFL operator
+          summary: Prometheus finds no active MetisFL operator
           description: Running federations continue. New federations do not start, and changes have no effect.
       - alert: MetisflOperatorWatchBehind
         expr: max by (namespace, pod) (metisfl_operator_watch_lag_seconds) > 120

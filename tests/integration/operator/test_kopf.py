@@ -69,6 +69,8 @@ def test_from_apply_to_delete(operator: Any, namespace: Any) -> None:
             assert json.loads(answer.read()) == {"watchLagSeconds": 0.0, "leader": True}
         eventually(lambda: 'metisfl_operator_federations{state="suspended"} 1.0' in _read(metrics), "the metric")
         assert 'metisfl_operator_reconciles_total{result="error"} 0.0' in _read(metrics)
+        assert "metisfl_operator_leader 1.0" in _read(metrics)
+        assert 'metisfl_operator_federation_condition{condition="Suspended"' in _read(metrics)
 
         namespace.delete("federations", "demo")
         eventually(lambda: 'federation="demo"' not in _read(metrics), "its metrics end")
