@@ -33,6 +33,9 @@ kind: Policy
 omitStages: [RequestReceived, ResponseStarted]
 rules: [{level: Metadata, users: [operator]}, {level: Metadata, userGroups: ["system:serviceaccounts"]}, {level: None}]
 """
+COLLECTION_SECONDS = 90
+"""A new server's garbage collector needs up to 30 s to learn of Federations, and then retries with a backoff."""
+
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 CONTROLLERS = ("statefulset", "garbagecollector", "serviceaccount", "namespace", "endpoint", "pvc-protection")
 

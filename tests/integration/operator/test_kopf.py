@@ -12,10 +12,8 @@ from typing import Any
 
 import pytest
 
+from tests.integration.operator.control_plane import COLLECTION_SECONDS
 from tests.waiting import eventually
-
-COLLECTION_SECONDS = 90
-"""A new server's garbage collector needs up to 30 s to learn of Federations, and then retries with a backoff."""
 
 FEDERATION: dict[str, Any] = {
     "apiVersion": "metisfl.dev/v1alpha1",
