@@ -201,7 +201,7 @@ async def create_conductor(
         engine=Engine(settings.threads, compiler, with_batches=not simulated),
         committed=committed,
         resumed=resumed,
-        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs up to a tenth.
+        # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.
         uploads=Uploads(memory, log, with_copier=federation.spec.security.tls.enabled),
         metrics=ControllerMetrics(CollectorRegistry(), federation.metadata.name, log, secret_rounds=secret_rounds),
         clock=clock,

@@ -4,7 +4,7 @@ Handing work to a thread costs the event loop nearly as much as that work does f
 in batches. There is only one thread, which keeps their order: a chunk of an upload that was dropped or has started
 again cannot overwrite what was received later.
 
-The thread is used with TLS, for uploads above 1 MiB. The sender of a damaged chunk then only gets the error at the end
+The thread is used with TLS, for uploads above 4 MiB. The sender of a damaged chunk then only gets the error at the end
 of its upload. In clear text, and for uploads that are staged in files, the event loop verifies the chunks.
 """
 

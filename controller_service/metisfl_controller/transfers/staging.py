@@ -20,7 +20,7 @@ from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation.mapped import PREFIX, WRITTEN_BACK_BYTES, MappedFile
 from metisfl_controller.aggregation.memory import MemoryPlan
 from metisfl_controller.transfers.admission import Admission, Admit, Decision, MoveToFile, Use
-from metisfl_controller.transfers.copier import Copier
+from metisfl_controller.transfers.copier import BATCH, Copier
 from metisfl_controller.transfers.load import LoadMeter
 
 T = TypeVar("T")
@@ -130,7 +130,7 @@ class StagingPool:
         self, directory: Path, plan: MemoryPlan, executor: Executor, log: ContextLogger, with_copier: bool = True
     ) -> None:
         self.plan = plan
-        self._copier = Copier() if with_copier and plan.slot_bytes > CHUNK_BYTES else None
+        self._copier = Copier() if with_copier and plan.slot_bytes > BATCH * CHUNK_BYTES else None
         self._executor = executor
         self._directory = directory
         self._log = log

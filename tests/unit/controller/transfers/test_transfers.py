@@ -205,7 +205,7 @@ def section(encoding: Encoding, **changes: Any) -> model_pb2.Section:
 
 @pytest.fixture
 async def uploads(tmp_path: Path) -> AsyncIterator[Uploads]:
-    made = Uploads(ModelMemory(1 << 30, tmp_path), logger("test"), with_copier=False)  # test_copier.py has the other way
+    made = Uploads(ModelMemory(1 << 30, tmp_path), logger("test"))
     yield made
     made.close()
 
