@@ -26,11 +26,11 @@ images:
   learner: ""
   # Pull policy for all three images: `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
-  # Secrets for pulling the images, as `[{name: …}]`, in the release's namespace.
+  # Secrets for pulling the operator's image, as `[{name: …}]`, in the release's namespace.
   pullSecrets: []
-  # Copy these credentials into the namespace of each federation, for its pods. Whoever may read Secrets there can then
-  # read them.
-  sharePullSecrets: true
+  # Copy these credentials into the namespace of each federation, for its pods. Anyone who can read Secrets or create
+  # Federations there can then read them.
+  sharePullSecrets: false
 
 federations:
   # When federations that have started get new images and pod settings. `OnRequest`: when their owner asks for them.

@@ -5,10 +5,10 @@ metadata:
   name: metisfl-federation-dashboard
   namespace: metisfl-system
   labels:
-    app.kubernetes.io/name: metisfl-operator
-    app.kubernetes.io/instance: metisfl
-    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/version: 0.4.0
     grafana_dashboard: '1'
 data:
@@ -158,10 +158,10 @@ metadata:
   name: metisfl-federations-dashboard
   namespace: metisfl-system
   labels:
-    app.kubernetes.io/name: metisfl-operator
-    app.kubernetes.io/instance: metisfl
-    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/version: 0.4.0
     grafana_dashboard: '1'
 data:
@@ -253,10 +253,10 @@ metadata:
   name: metisfl-operator-dashboard
   namespace: metisfl-system
   labels:
-    app.kubernetes.io/name: metisfl-operator
-    app.kubernetes.io/instance: metisfl
-    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/version: 0.4.0
     grafana_dashboard: '1'
 data:
@@ -306,10 +306,10 @@ metadata:
   name: metisfl-site-dashboard
   namespace: metisfl-system
   labels:
-    app.kubernetes.io/name: metisfl-operator
-    app.kubernetes.io/instance: metisfl
-    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/version: 0.4.0
     grafana_dashboard: '1'
 data:

@@ -5,10 +5,10 @@ metadata:
   name: metisfl
   namespace: metisfl-system
   labels:
-    app.kubernetes.io/name: metisfl-operator
-    app.kubernetes.io/instance: metisfl
-    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/component: operator
+    app.kubernetes.io/instance: metisfl
+    app.kubernetes.io/name: metisfl-operator
+    app.kubernetes.io/part-of: metisfl
     app.kubernetes.io/version: 0.4.0
 spec:
   groups:

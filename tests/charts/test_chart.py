@@ -27,7 +27,12 @@ FEW = ("1.25", "1.37")
 CUSTOM: dict[str, Any] = {
     "namespaces": ["team-a", "team-b"],
     "crds": {"keep": False},
-    "images": {"operator": "registry.example/op:1", "pullPolicy": "Always", "pullSecrets": [{"name": "pull"}]},
+    "images": {
+        "operator": "registry.example/op:1",
+        "pullPolicy": "Always",
+        "pullSecrets": [{"name": "pull"}],
+        "sharePullSecrets": True,
+    },
     "replicas": 2,
     "commonLabels": {"cost-centre": "4711"},
     "commonAnnotations": {"contact": "a: b"},
@@ -252,7 +257,13 @@ def test_the_values_for_federations_reach_the_operator(render: Render) -> None:
     assert (found.upgrade_at_once, found.require_queue) == (True, True)
     assert (found.metadata.labels, found.metadata.inherited_labels) == ({"cost-centre": "4711"}, ("example.org/*",))
     assert str(found.pull_secrets) == operator_pod(objects)["containers"][0]["volumeMounts"][-1]["mountPath"]
-    private = render(images={**CUSTOM["images"], "sharePullSecrets": False})
+
+
+@pytest.mark.parametrize("choice", [{}, {"sharePullSecrets": None}], ids=["default", "reused-values"])
+def test_pull_secrets_are_not_shared_unless_that_was_chosen(render: Render, choice: dict[str, None]) -> None:
+    private = render(images={"pullSecrets": [{"name": "pull"}], **choice})
+    assert operator_pod(private)["imagePullSecrets"] == [{"name": "pull"}]
+    assert [volume["name"] for volume in operator_pod(private)["volumes"]] == ["scratch"]
     assert OperatorSettings.from_environment(environment(private)).pull_secrets is None
 
 

@@ -161,6 +161,17 @@ def test_the_notes_name_the_label_that_kube_prometheus_stack_needs(chart: Any) -
     assert "metrics.monitor.labels.release" in notes(EVERYTHING)
     assert "rules.labels.release" in notes(EVERYTHING)
     assert "labels.release" not in notes({"rules": {"enabled": True, "labels": {"release": "stack"}}})
+    assert "labels.release" not in notes(EVERYTHING | {"commonLabels": {"release": "stack"}})
+
+
+def test_a_selected_label_replaces_the_common_one(chart: Any) -> None:
+    selected = {"enabled": True, "labels": {"team": "monitoring"}}
+    values = {"metrics": {"monitor": selected}, "rules": selected, "dashboards": selected}
+    texts = chart.render(values | {"commonLabels": {"team": "research"}}, name="metisfl", namespace="metisfl-system")
+    # The text is compared, because a YAML loader would hide a key that is there twice.
+    for name in ("monitors", "rules", "dashboards"):
+        assert "team: monitoring" in texts[f"metisfl/templates/{name}.yaml"]
+        assert "team: research" not in texts[f"metisfl/templates/{name}.yaml"]
 
 
 @pytest.mark.parametrize(

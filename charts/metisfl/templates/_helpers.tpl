@@ -39,7 +39,7 @@ selector asks for. Arguments: the chart's context, the given labels, and the kin
 {{- $labels := index . 1 -}}
 {{- $selector := printf "%sSelector" (index . 2 | trimPrefix "Prometheus" | untitle) -}}
 {{- if and (not $labels) (include "metisfl.mayLookUp" $chart) ($chart.Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Prometheus") -}}
-{{- $own := include "metisfl.labels" $chart | fromYaml -}}
+{{- $own := include "metisfl.ownLabels" $chart | fromYaml -}}
 {{- range (lookup "monitoring.coreos.com/v1" "Prometheus" "" "").items -}}
 {{- $wanted := dig $selector "matchLabels" dict .spec -}}
 {{- range keys $own }}{{ $wanted = omit $wanted . }}{{ end -}}
@@ -65,6 +65,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 
 {{- define "metisfl.labels" -}}
 {{- include "metisfl.moreLabels" (list (include "metisfl.ownLabels" .) "commonLabels" .Values.commonLabels) -}}
+{{- end -}}
+
+{{/*
+Labels of an object that Prometheus or Grafana selects. Arguments: the chart's context, and the selected labels as YAML.
+They replace common labels with the same key, because Flux and Kustomize refuse a key that is there twice.
+*/}}
+{{- define "metisfl.selectedLabels" -}}
+{{- merge dict (last . | fromYaml) (include "metisfl.labels" (first .) | fromYaml) | toYaml -}}
 {{- end -}}
 
 {{- define "metisfl.podLabels" -}}
@@ -126,7 +134,7 @@ A key that is there twice could hide the pods from their selector.
 - apiGroups: [""]
   resources: [services, configmaps]
   verbs: [get, list, watch, create, patch, delete]
-# Certificates and tokens of federations.
+# Certificates and tokens of federations. The operator lists and watches only those with its label, which RBAC cannot express.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch, create, patch, delete]

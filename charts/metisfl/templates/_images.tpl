@@ -34,5 +34,5 @@ The image of a role. Arguments: the chart's context, and operator, controller or
 
 {{/* Whether the operator copies its pull secrets for the pods of federations. */}}
 {{- define "metisfl.sharesPullSecrets" -}}
-{{- if and .Values.images.pullSecrets (dig "sharePullSecrets" true .Values.images) }}true{{ end -}}
+{{- if and .Values.images.pullSecrets .Values.images.sharePullSecrets }}true{{ end -}}
 {{- end -}}

@@ -17,11 +17,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name | quote }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "metisfl.labels" $ | nindent 4 }}
-    {{- with $.Values.dashboards.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "metisfl.selectedLabels" (list $ (toYaml $.Values.dashboards.labels)) | nindent 4 }}
   {{- include "metisfl.annotations" (list $ $.Values.dashboards.annotations) }}
 data:
   {{ $uid }}{{ $suffix }}.json: |

@@ -2,6 +2,7 @@
 {{- $name := include "metisfl.name" . }}
 {{- $pods := eq .Values.metrics.monitor.kind "PodMonitor" }}
 {{- $endpoints := ternary "podMetricsEndpoints" "endpoints" $pods }}
+{{- $selected := include "metisfl.prometheusLabels" (list . .Values.metrics.monitor.labels .Values.metrics.monitor.kind) }}
 {{- if .Values.metrics.port }}
 {{- if not $pods }}
 ---
@@ -23,11 +24,7 @@ kind: {{ .Values.metrics.monitor.kind }}
 metadata:
   name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "metisfl.labels" . | nindent 4 }}
-    {{- with include "metisfl.prometheusLabels" (list . .Values.metrics.monitor.labels .Values.metrics.monitor.kind) }}
-    {{- . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "metisfl.selectedLabels" (list . $selected) | nindent 4 }}
   {{- include "metisfl.annotations" (list $) }}
 spec:
   selector:
@@ -42,11 +39,7 @@ kind: {{ .Values.metrics.monitor.kind }}
 metadata:
   name: {{ $name }}-controllers
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "metisfl.labels" . | nindent 4 }}
-    {{- with include "metisfl.prometheusLabels" (list . .Values.metrics.monitor.labels .Values.metrics.monitor.kind) }}
-    {{- . | nindent 4 }}
-    {{- end }}
+  labels: {{- include "metisfl.selectedLabels" (list . $selected) | nindent 4 }}
   {{- include "metisfl.annotations" (list $) }}
 spec:
   namespaceSelector:

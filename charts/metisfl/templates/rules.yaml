@@ -4,11 +4,8 @@ kind: PrometheusRule
 metadata:
   name: {{ include "metisfl.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- include "metisfl.labels" . | nindent 4 }}
-    {{- with include "metisfl.prometheusLabels" (list . .Values.rules.labels "PrometheusRule") }}
-    {{- . | nindent 4 }}
-    {{- end }}
+  {{- $selected := include "metisfl.prometheusLabels" (list . .Values.rules.labels "PrometheusRule") }}
+  labels: {{- include "metisfl.selectedLabels" (list . $selected) | nindent 4 }}
   {{- include "metisfl.annotations" (list $) }}
 spec:
   {{- include "metisfl.alerts" . | nindent 2 }}
