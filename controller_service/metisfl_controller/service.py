@@ -198,7 +198,7 @@ async def create_conductor(
         configuration=configuration,
         uid=uid,
         registry=registry or Registry.of(federation.spec, configuration.plan, settings.lease_seconds),
-        engine=Engine(settings.threads, compiler, with_batches=not simulated),
+        engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,
         # In clear text, the copier makes rounds on two cores a sixth slower. With TLS, it costs nothing.

@@ -6,8 +6,6 @@ loop. If a future is cancelled before its work starts, the work is skipped. Fold
 
 A pass over the sums costs more than one model does. So a fold waits for about as long as a fold takes, in case other
 uploads arrive that can share its pass. The last folds of a round are usually done in the same pass as `finish`.
-
-Waking the thread costs more than folding a small model. So the event loop can collect a batch of uploads first.
 """
 
 from __future__ import annotations
@@ -35,23 +33,11 @@ T = TypeVar("T")
 MAX_PATIENCE_SECONDS = 0.02
 """Maximum time that a fold waits for others. With more, uploads would have to wait for memory."""
 
-BATCH_SECONDS = 0.2
-"""Maximum time for collecting a batch. It does not delay a round, because `finish` takes an incomplete batch along."""
-
 
 @dataclass
 class _Fold:
-    uploads: list[Staged]
+    upload: Staged
     done: Future[None] = field(default_factory=Future)
-
-
-@dataclass
-class _Batch:
-    """Uploads that the event loop has not queued yet. It does so at the latest when `timer` ends."""
-
-    fold: _Fold
-    done: asyncio.Future[None]
-    timer: asyncio.TimerHandle
 
 
 @dataclass
@@ -75,14 +61,11 @@ _CLOSE = _Call(lambda: None, barrier=True)
 class Engine:
     """Owns the aggregation thread, which `close` ends. Until then, every future that was returned completes."""
 
-    def __init__(self, threads: int, compiler: CompilerProcess | None = None, *, with_batches: bool = True) -> None:
-        """`compiler`: a process that is compiling the kernels of the first call of `compile`. `with_batches`: False if
-        the caller waits for each fold before the next upload can arrive."""
+    def __init__(self, threads: int, compiler: CompilerProcess | None = None) -> None:
+        """`compiler`: a process that is compiling the kernels of the first call of `compile`."""
         self.threads = threads
         self._compiler = compiler
         self._queue: queue.SimpleQueue[_Item] = queue.SimpleQueue()
-        self._with_batches = with_batches
-        self._batch: _Batch | None = None
         self._rule: Rule | None = None
         self._base: Buffer | None = None
         self._waiting: list[_Fold] = []
@@ -124,26 +107,17 @@ class Engine:
 
         return asyncio.wrap_future(self._submit(start, barrier=True))
 
-    def fold(self, upload: Staged, batch_size: int = 1) -> asyncio.Future[None]:
-        """Add a verified upload, encoded as the rule expects. Done when its memory can be reused.
-
-        `batch_size`: number of uploads that may wait for each other, at most the rule's `models_per_pass`. They share
-        one future.
-        """
-        if self._batch is None:
-            item, timer = _Fold([]), asyncio.get_running_loop().call_later(BATCH_SECONDS, self._queue_batch)
-            self._batch = _Batch(item, asyncio.wrap_future(item.done), timer)
-        batch = self._batch
-        batch.fold.uploads.append(upload)
-        if len(batch.fold.uploads) >= batch_size or not self._with_batches:
-            self._queue_batch()
-        return batch.done
+    def fold(self, upload: Staged) -> asyncio.Future[None]:
+        """Add a verified upload, encoded as the rule expects. Done when its memory can be reused."""
+        item = _Fold(upload)
+        self._queue.put(item)
+        return asyncio.wrap_future(item.done)
 
     def finish(self, last: Sequence[Staged] = ()) -> asyncio.Future[Buffer]:
         """The new global model, after all folds queued before and the `last` uploads. Raises ValueError if there is
         none, because there are no uploads or the model would not be finite."""
         item = _Finish(last)
-        self._put(item)
+        self._queue.put(item)
         return asyncio.wrap_future(item.done)
 
     def flaw(self, encoding: Encoding, content: Buffer) -> asyncio.Future[str | None]:
@@ -156,23 +130,13 @@ class Engine:
 
     def close(self) -> None:
         """End the thread after all queued work."""
-        self._put(_CLOSE)
+        self._queue.put(_CLOSE)
         self._thread.join()
 
     def _submit(self, call: Callable[[], T], *, barrier: bool = False) -> Future[T]:
         future: Future[T] = Future()
-        self._put(_Call(lambda: _complete(future, call), barrier))
+        self._queue.put(_Call(lambda: _complete(future, call), barrier))
         return future
-
-    def _put(self, item: _Finish | _Call) -> None:
-        self._queue_batch()
-        self._queue.put(item)
-
-    def _queue_batch(self) -> None:
-        batch, self._batch = self._batch, None
-        if batch is not None:
-            batch.timer.cancel()
-            self._queue.put(batch.fold)
 
     def _run(self) -> None:
         while self._take_one():
@@ -186,7 +150,9 @@ class Engine:
             case None:
                 self._fold_waiting()
             case _Fold() as item:
-                self._add(item)
+                self._waiting.append(item)
+                if self._rule is None or len(self._waiting) >= self._rule.models_per_pass:
+                    self._fold_waiting()
             case _Finish(last, done):
                 self._finish(last, done)
             case item if item is _CLOSE:
@@ -196,14 +162,6 @@ class Engine:
                     self._fold_waiting()
                 run()
         return True
-
-    def _add(self, item: _Fold) -> None:
-        most = 1 if self._rule is None else self._rule.models_per_pass
-        if len(_uploads_of([*self._waiting, item])) > most:
-            self._fold_waiting()
-        self._waiting.append(item)
-        if len(_uploads_of(self._waiting)) >= most:
-            self._fold_waiting()
 
     def _next(self) -> _Item | None:
         """The next item, or None if the waiting folds have waited long enough."""
@@ -223,7 +181,7 @@ class Engine:
         started = time.perf_counter()
         try:
             assert self._rule is not None, "fold without begin"
-            self._rule.fold(_uploads_of(batch), self._base)
+            self._rule.fold([item.upload for item in batch], self._base)
         except BaseException as error:  # noqa: BLE001 - it belongs to whoever awaits the futures
             for item in batch:
                 item.done.set_exception(error)
@@ -242,7 +200,7 @@ class Engine:
 
         def end() -> Buffer:
             assert self._rule is not None, "finish without begin"
-            return self._rule.finish(base, [*_uploads_of(waiting), *last])
+            return self._rule.finish(base, [*(item.upload for item in waiting), *last])
 
         started = time.perf_counter()
         _settle(done, end)
@@ -250,10 +208,6 @@ class Engine:
         for item in waiting:
             item.done.set_result(None)
         self.seconds += time.perf_counter() - started
-
-
-def _uploads_of(folds: Iterable[_Fold]) -> list[Staged]:
-    return [upload for fold in folds for upload in fold.uploads]
 
 
 def _complete(future: Future[T], call: Callable[[], T]) -> None:

@@ -190,9 +190,8 @@ class Versions:
 
     async def _queue(self, fold: m.Fold) -> asyncio.Future[None]:
         """Pass an upload to the engine. The returned future is done when it has been added and its slot is free."""
-        assert self._rule is not None
         upload = self.uploads.of(fold.task)
-        folded = self.engine.fold(await self._staged(fold), min(self._rule.models_per_pass, self.uploads.max_batch))
+        folded = self.engine.fold(await self._staged(fold))
         folded.add_done_callback(lambda _: self._used(upload))
         return folded
 

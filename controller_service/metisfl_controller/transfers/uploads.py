@@ -19,7 +19,7 @@ from metisfl.wire.reassembly import Reassembly
 from metisfl.wire.sections import Sections
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
 from metisfl_controller.aggregation.kernels.flaws import Search
-from metisfl_controller.aggregation.memory import SLOTS, ModelMemory
+from metisfl_controller.aggregation.memory import ModelMemory
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.checks import check_report, declared_sections, declared_unsent_tensors
@@ -134,11 +134,6 @@ class Uploads:
     def failure(self) -> OSError | None:
         """Set if a full disk prevents all further uploads."""
         return self._staging.pool.failure if self._staging else None
-
-    @property
-    def max_batch(self) -> int:
-        """Number of complete uploads that may wait for each other, so that most slots are left for arriving ones."""
-        return max(1, self._staging.pool.plan.slots // SLOTS) if self._staging else 1
 
     def grant_in_advance(self, task_id: str, agreed: Sections, model: Layout) -> bool:
         """Whether the task's upload may be sent without waiting for a slot, because the budget has room for it in

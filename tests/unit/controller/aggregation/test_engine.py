@@ -255,25 +255,3 @@ async def test_only_kernels_that_are_not_cached_are_reported_as_compiling(
 
     await engine.compile([Kernel(), Kernel()])
     assert reported == [False, not is_cached]
-
-
-async def test_a_batch_is_folded_when_it_is_full_or_the_round_ends(
-    engine: Engine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(engine_module, "BATCH_SECONDS", 3600)
-    rule = Recorder()
-    rule.models_per_pass = 3
-    await engine.begin(rule)
-    folds = [engine.fold(Staged(model(1), weight), batch_size=2) for weight in range(5)]
-    await asyncio.wait_for(folds[3], WAIT_SECONDS)
-    assert rule.calls == ["reset", [0, 1], [2, 3]]
-    await asyncio.wait_for(asyncio.gather(*folds, engine.finish()), WAIT_SECONDS)
-    assert rule.calls[3:] in ([("finish", [4])], [[4], ("finish", [])])
-
-
-async def test_an_incomplete_batch_is_folded_in_time_and_in_its_own_round(engine: Engine) -> None:
-    rule = Recorder()
-    await engine.begin(rule)
-    await asyncio.wait_for(engine.fold(Staged(model(1), 1), batch_size=8), WAIT_SECONDS)
-    await asyncio.gather(engine.fold(Staged(model(1), 2), batch_size=8), engine.begin(rule))
-    assert rule.calls == ["reset", [1], [2], "reset"]
