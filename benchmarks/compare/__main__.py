@@ -46,6 +46,8 @@ def main(only: tuple[str, ...], quick: bool, repetitions: int, rounds: int, outp
             comparison.rules(plan.rules(repetitions, quick), results.file_of(folder, "rules"))
         if "round" in parts:
             comparison.round(plan.rounds(rounds, quick), results.file_of(folder, "round"))
+        if "stress" in parts and any(setup.system in systems for setup in plan.STRESS):
+            comparison.stress(plan.stress(rounds, quick), results.file_of(folder, "stress"))
         if "lines" in parts and any(setup.system in systems for setup in plan.LINES):
             comparison.lines(plan.lines(rounds, quick), results.file_of(folder, "lines"))
     except CompareError as error:

@@ -15,7 +15,7 @@ SYSTEMS = {
     "flower": "Flower",
     "nvflare": "NVIDIA FLARE",
 }
-PARTS = ("aggregate", "rules", "round", "lines")
+PARTS = ("aggregate", "rules", "round", "stress", "lines")
 
 
 @dataclass(frozen=True)
@@ -28,6 +28,8 @@ class Setup:
     short_waits: bool = False
     most_learners: int | None = None
     """Of a system that starts processes for each, where a small machine has no room for more."""
+    most_bytes: int | None = None
+    """The limit on all models of a round together, for a system that holds several copies of each in memory."""
 
 
 AGGREGATIONS = (Setup("metisfl"), Setup("flower"), Setup("nvflare"))
@@ -35,6 +37,9 @@ AGGREGATIONS = (Setup("metisfl"), Setup("flower"), Setup("nvflare"))
 RULES = (Setup("metisfl"), Setup("flower"))
 
 DEFAULT = Setup("metisfl", "by default: mutual TLS, every version stored", options=("--tls", "--checkpoint"))
+
+SAME_WORK = Setup("metisfl", "clear text, nothing stored", options=("--connection", "own"))
+"""The other systems neither encrypt nor store models here, and their learners share no connection."""
 
 OTHERS_ROUNDS = (
     Setup("metisfl_cpp", "clear text, nothing stored", most_learners=50),
@@ -46,12 +51,21 @@ OTHERS_ROUNDS = (
 
 ROUNDS = (
     DEFAULT,
-    Setup("metisfl", "clear text, nothing stored"),
+    SAME_WORK,
     Setup("metisfl", "the same, a process per learner", options=("--process-per-learner",), most_learners=50),
     Setup("sockets", "models out and updates back, nothing else"),
     Setup("sockets", "the same with mutual TLS", options=("--tls",)),
     *OTHERS_ROUNDS,
 )
+
+OTHERS_STRESS = (
+    Setup("metisfl_cpp", most_bytes=1_000_000_000),
+    Setup("flower", "simulation engine", options=("--simulation",), most_bytes=2_500_000_000),
+    Setup("nvflare", "simulator, pauses cut to 0.1 s", short_waits=True, most_learners=50, most_bytes=1_000_000_000),
+)
+"""Each system in its fastest set-up, at the sizes that fit into 24 GiB."""
+
+STRESS = (SAME_WORK, DEFAULT, *OTHERS_STRESS)
 
 LINES = (Setup("flower", "SuperLink, a SuperNode per learner", most_learners=10),)
 """This project's side is `metisfl bench lines`, in the suite."""
@@ -62,6 +76,9 @@ ROUND_SIZES = ((10, 100_000), (10, 1_000_000), (25, 1_000_000), (100, 1_000_000)
 """Also ten times the learners, and ten times the parameters, of 10 × 1M."""
 ROUND_LAYOUT = "uniform16"
 ROUND_SECONDS = 300.0
+
+STRESS_SIZES = tuple((learners, parameters) for parameters in (10**5, 10**6, 10**7) for learners in (10, 50, 200))
+"""These span the stress test of MetisFL's paper, arXiv 2311.00334."""
 
 QUICK_SIZE = (2, 10_000)
 QUICK_RULES_SIZE = (15, 10_000)
@@ -79,6 +96,10 @@ def rules(repetitions: int, quick: bool) -> list[Work]:
 
 def rounds(repetitions: int, quick: bool) -> list[Work]:
     return [_work(size, ROUND_LAYOUT, repetitions) for size in ((QUICK_SIZE,) if quick else ROUND_SIZES)]
+
+
+def stress(repetitions: int, quick: bool) -> list[Work]:
+    return [_work(size, "housing", repetitions) for size in ((QUICK_SIZE,) if quick else STRESS_SIZES)]
 
 
 def lines(repetitions: int, quick: bool) -> list[Work]:

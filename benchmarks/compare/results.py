@@ -55,5 +55,5 @@ def write_runs(path: Path, runs: Iterable[Results]) -> None:
 
 
 def file_of(folder: Path, part: str) -> Path:
-    """Where the results of a part are: `aggregate`, `rules`, `round` or `lines`."""
+    """Where the results of a part are: `aggregate`, `rules`, `round`, `stress` or `lines`."""
     return folder / f"compare-{part}.json"

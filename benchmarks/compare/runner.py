@@ -10,7 +10,7 @@ import numpy as np
 
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.environments import NoInterpreterError, measure, python_of, versions
-from benchmarks.compare.plan import AGGREGATIONS, LINES, ROUNDS, RULES, SYSTEMS, Setup
+from benchmarks.compare.plan import AGGREGATIONS, LINES, ROUNDS, RULES, STRESS, SYSTEMS, Setup
 from benchmarks.compare.results import Results, read_runs, write_runs
 from benchmarks.compare.work import Work
 from metisfl_bench.machine import machine
@@ -59,6 +59,9 @@ class Comparison:
     def round(self, works: Sequence[Work], path: Path) -> Results:
         return self._run("round", ROUNDS, works, path)
 
+    def stress(self, works: Sequence[Work], path: Path) -> Results:
+        return self._run("stress", STRESS, works, path)
+
     def lines(self, works: Sequence[Work], path: Path) -> Results:
         return self._run("lines", LINES, works, path)
 
@@ -104,6 +107,8 @@ class Comparison:
             raise CompareError(self._missing[setup.system])
         if setup.most_learners is not None and work.learners > setup.most_learners:
             raise CompareError(f"processes for each of {work.learners} learners are too many for this machine")
+        if setup.most_bytes is not None and work.learners * work.model_bytes > setup.most_bytes:
+            raise CompareError(f"its copies of {work.learners} models need more memory than this machine has")
         return measure(self._pythons[setup.system], mode, setup, work)
 
 

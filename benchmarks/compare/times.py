@@ -21,7 +21,8 @@ Notes = list[dict[str, Any]]
 
 def read(path: Path) -> Notes:
     """All complete lines so far: {"event": "start" | "received" | "aggregated", "at": seconds, "replies": number}; of
-    a round's two last events, the first has the number of replies."""
+    a round's two last events, the first has the number of replies. Each line also has the server's "cpu_seconds" and
+    "peak_kib" so far."""
     if not path.exists():
         return []
     return [json.loads(line) for line in path.read_text().split("\n")[:-1]]
@@ -53,7 +54,7 @@ def follow(
     for note in notes:
         if note["event"] == "received" and note["replies"] != work.learners:
             raise CompareError(f"{note['replies']} of {work.learners} replies arrived in a round")
-    return seconds_of(notes)
+    return seconds_of(notes) | usage_of(notes)
 
 
 def seconds_of(notes: Notes) -> dict[str, Any]:
@@ -66,6 +67,15 @@ def seconds_of(notes: Notes) -> dict[str, Any]:
     borders = at["start"][: rounds + 1] if len(at["start"]) > rounds else [*at["start"], at["aggregated"][-1]]
     aggregations = [after - before for before, after in zip(at["received"], at["aggregated"], strict=False)][1:]
     return {**seconds_between(borders), "aggregation_seconds_median": statistics.median(aggregations)}
+
+
+def usage_of(notes: Notes) -> dict[str, float]:
+    """The server's mean CPU time in the rounds after the first, and its peak resident memory."""
+    first, *later = (note for note in notes if note["event"] == "aggregated")
+    return {
+        "server_cpu_seconds": (later[-1]["cpu_seconds"] - first["cpu_seconds"]) / len(later),
+        "server_peak_bytes": 1024 * later[-1]["peak_kib"],
+    }
 
 
 def seconds_between(borders: Sequence[float]) -> dict[str, Any]:

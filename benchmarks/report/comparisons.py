@@ -38,6 +38,10 @@ class Comparison:
     def read(cls, folder: Path, part: str) -> Comparison:
         return cls(read_runs(file_of(folder, part)))
 
+    def entry(self, **query: Any) -> dict[str, Any] | None:
+        """All figures of the newest run that has measured this."""
+        return next((entry for run in self.runs for entry in _entries(run, query)), None)
+
     def seconds(self, **query: Any) -> float | None:
         """The median of the newest run that has measured this."""
         return next((seconds for run in self.runs if (seconds := _seconds(run, query))), None)

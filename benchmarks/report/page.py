@@ -8,7 +8,7 @@ from pathlib import Path
 import jinja2
 
 from benchmarks.compare import plan
-from benchmarks.report import comparisons, plots, sources, tables, words
+from benchmarks.report import comparisons, plots, sources, stress, tables, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite.records import figures_of
 
@@ -48,6 +48,7 @@ def _render(template: str, results: Path, **context: Path) -> str:
         comparisons=comparisons,
         plots=plots,
         sources=sources,
+        stress=stress,
         tables=tables,
         **context,
     )

@@ -17,7 +17,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import NullLocator
 
 from benchmarks.compare.plan import OTHERS_ROUNDS
-from benchmarks.report import comparisons, tables, words
+from benchmarks.report import comparisons, stress, tables, words
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
 from benchmarks.suite.records import figures_of
@@ -26,6 +26,8 @@ _STYLE = {"svg.hashsalt": "metisfl", "svg.fonttype": "none", "font.size": 10, "a
 _BLUE, _GREY, _ORANGE = "#0b4f8a", "#b5b5b5", "#b3510a"
 _OTHERS = ("#7b3294", "#f2a55f", _ORANGE, "#33691e", "#a4cf7c")
 """One colour for each of OTHERS_ROUNDS."""
+_STRESS = (_BLUE, "#7fb2dd", "#7b3294", "#f2a55f", "#a4cf7c")
+"""One colour for each set-up of the stress test."""
 _WIDTH = 0.86
 """Of a group of bars; groups are 1 apart."""
 
@@ -46,7 +48,7 @@ def lines(results: Path, images: Path) -> str:
         return ""
     others = Comparison.read(results, "lines")
     series = [
-        Bars("limit of the line", _GREY, [result.get("limit_seconds") for result in found]),
+        Bars("limit of the link", _GREY, [result.get("limit_seconds") for result in found]),
         Bars(comparisons.name(comparisons.OWN), _BLUE, [result.get("round_seconds_median") for result in found]),
         Bars("Flower", _ORANGE, [tables.flower_seconds(others, row) for row in plan.LINES]),
     ]
@@ -54,7 +56,7 @@ def lines(results: Path, images: Path) -> str:
     with _axis(images / "bench-lines.svg") as axis:
         _draw(axis, groups, series, lambda seconds: f"{seconds:.1f}")
         axis.set_ylabel("seconds for a round")
-    return f"![Time of a round on the sites' lines]({images.name}/bench-lines.svg)"
+    return f"![Time of a round on the sites' network links]({images.name}/bench-lines.svg)"
 
 
 def others_rounds(rounds: Comparison, images: Path) -> str:
@@ -75,6 +77,25 @@ def others_rounds(rounds: Comparison, images: Path) -> str:
     return f"![Time of the other systems' rounds, relative to this project's]({images.name}/compare-round.svg)"
 
 
+def stress_rounds(rounds: Comparison, images: Path) -> str:
+    """The rounds of all systems in the stress test."""
+    series = [
+        Bars(name, colour, [rounds.seconds(**comparisons.of(setup), **size) for size in stress.SIZES.values()])
+        for (setup, name), colour in zip(stress.NAMES.items(), _STRESS, strict=True)
+    ]
+    if not any(any(bars.values) for bars in series):
+        return ""
+    with _axis(images / "compare-stress.svg") as axis:
+        axis.set_yscale("log")
+        axis.yaxis.set_major_formatter(lambda seconds, _: words.seconds(seconds))
+        axis.yaxis.set_minor_locator(NullLocator())
+        axis.set_xlabel("learners × parameters")
+        axis.set_ylabel("time of a round (log)")
+        _draw(axis, list(stress.SIZES), series, words.seconds, rotation=90)
+        axis.margins(y=0.2)
+    return f"![Time of a round in the stress test, for each system]({images.name}/compare-stress.svg)"
+
+
 def _slowest(row: plan.Lines) -> str:
     return f"{min(row.mbit):,}" if len(row.mbit) == 1 else f"≥ {min(row.mbit):,}"
 
@@ -89,12 +110,14 @@ def _axis(path: Path) -> Iterator[Any]:
         axis.spines[["top", "right"]].set_visible(False)
         yield axis
         entries = len(axis.get_legend_handles_labels()[1])
-        figure.legend(loc="outside lower center", ncols=entries if entries <= 3 else 2, frameon=False)
+        figure.legend(loc="outside lower center", ncols=entries if entries <= 5 else 2, frameon=False)
         path.parent.mkdir(parents=True, exist_ok=True)
         figure.savefig(path, metadata={"Date": None})
 
 
-def _draw(axis: Any, groups: Sequence[str], series: Sequence[Bars], spoken: Callable[[float], str]) -> None:
+def _draw(
+    axis: Any, groups: Sequence[str], series: Sequence[Bars], spoken: Callable[[float], str], rotation: int = 0
+) -> None:
     """Draw labelled bars, without the series and the groups that have no value."""
     drawn = [bars for bars in series if any(bars.values)]
     used = [group for group in range(len(groups)) if any(bars.values[group] for bars in drawn)]
@@ -103,6 +126,8 @@ def _draw(axis: Any, groups: Sequence[str], series: Sequence[Bars], spoken: Call
         shift = (number - (len(drawn) - 1) / 2) * width
         shown = {position + shift: value for position, group in enumerate(used) if (value := bars.values[group])}
         rectangles = axis.bar(list(shown), list(shown.values()), width * 0.94, color=bars.colour, label=bars.label)
-        axis.bar_label(rectangles, [spoken(value) for value in shown.values()], fontsize=8, padding=2)
+        axis.bar_label(
+            rectangles, [spoken(value) for value in shown.values()], fontsize=8, padding=2, rotation=rotation
+        )
     axis.set_xticks(range(len(used)), [groups[group] for group in used])
     axis.margins(x=0.02, y=0.1)

@@ -17,7 +17,7 @@ Cells = Callable[[Result], list[str]]
 
 
 def lines(results: Path) -> str:
-    head = ["Sites × parameters", "Line", "Limit", "Round", "Round / limit", "Flower"]
+    head = ["Sites × parameters", "Link", "Limit", "Round", "Round / limit", "Flower"]
     others = Comparison.read(results, "lines")
     rows = []
     for row in plan.LINES:

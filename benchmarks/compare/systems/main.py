@@ -18,7 +18,7 @@ def main(aggregation: Aggregations, rounds: Callable[..., dict[str, Any]], rules
     exit_on_sigterm()
     mode, work, options = sys.argv[1], Work.from_json(sys.argv[2]), sys.argv[3:]
     try:
-        if mode in ("round", "lines"):
+        if mode in ("round", "stress", "lines"):
             results = [rounds(work, *options)]
         elif mode == "rules" and rules is not None:
             results = rules(work)

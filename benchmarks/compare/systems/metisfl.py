@@ -153,6 +153,10 @@ def rounds(work: Work, *options: str) -> dict[str, Any]:
         "seconds_min": result["round_seconds_min"],
         "seconds_median": result["round_seconds_median"],
         "seconds": result["round_seconds"],
+        "server_cpu_seconds": result["controller_cpu_seconds_mean"],
+        "server_peak_bytes": 1e6 * result["controller_peak_rss_mb"],
+        "dispatch_seconds": result["dispatch_seconds_median"],
+        "phase_seconds": result["phase_seconds"],
     }
 
 

@@ -11,13 +11,14 @@ from typing import Any
 
 import uvloop
 
-from benchmarks.compare.attempts import first_success
+from benchmarks.compare.attempts import AttemptError, first_success
 from benchmarks.compare.children import CompareError, answers, children, free_ports
 from benchmarks.compare.output import tell
 from benchmarks.compare.systems import metisfl_cpp_learners as learners
 from benchmarks.compare.systems.main import main
 from benchmarks.compare.work import Work
 from metisfl.host.allocator import keep_chunk_memory
+from metisfl_bench.cpu_time import CpuLog
 
 CONTROLLER = "benchmarks.compare.systems.metisfl_cpp_controller"
 
@@ -42,14 +43,24 @@ def _rounds(work: Work, python: str, deadline: float) -> dict[str, Any]:
         [port] = free_ports(1)
         descriptors = Path(name) / "descriptors"
         tell("starting the controller")
-        started.start(python, "-m", CONTROLLER, str(port), str(descriptors))
+        controller = started.start(python, "-m", CONTROLLER, str(port), str(descriptors))
         started.require(lambda: answers(port), deadline, "the controller")
         tell(f"{work.repetitions + 1} rounds with {work.learners} learners")
         measured = learners.rounds(work, f"127.0.0.1:{port}", descriptors.read_bytes())
         try:
-            return uvloop.run(asyncio.wait_for(measured, deadline - time.monotonic()))
+            with CpuLog([controller.pid]) as cpu:
+                result = uvloop.run(asyncio.wait_for(measured, deadline - time.monotonic()))
         except TimeoutError:
             raise CompareError(f"the rounds were not done within {work.seconds:g} s, start included") from None
+        cpu_seconds = cpu.between([controller.pid], *result.pop("span")) / work.repetitions
+        return {**result, "server_cpu_seconds": cpu_seconds, "server_peak_bytes": _peak_bytes(controller.pid)}
+
+
+def _peak_bytes(process: int) -> int:
+    _, found, rest = Path(f"/proc/{process}/status").read_text().partition("VmHWM:")
+    if not found:
+        raise AttemptError("its controller crashed after the last round")
+    return 1024 * int(rest.split()[0])
 
 
 if __name__ == "__main__":

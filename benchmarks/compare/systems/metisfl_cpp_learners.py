@@ -36,8 +36,8 @@ Messages = Mapping[str, Any]
 
 
 async def rounds(work: Work, controller: str, descriptors: bytes) -> dict[str, Any]:
-    """Seconds from the first `Train` of a round to the first of the next. `descriptors`: a FileDescriptorSet of the
-    controller's messages.
+    """Seconds from the first `Train` of a round to the first of the next, and the `span` of those rounds as two values
+    of `time.time`. `descriptors`: a FileDescriptorSet of the controller's messages.
 
     Raises AttemptError when the controller fails, and CompareError when its model does not come from the updates.
     """
@@ -54,7 +54,8 @@ async def rounds(work: Work, controller: str, descriptors: bytes) -> dict[str, A
             stack.push_async_callback(learner.server.stop, None)
         last = await _last_model(work, learners, messages, update)
     _check(messages["metisfl.TrainRequest"].FromString(last).model, update, work.learners)
-    return times.seconds_between([min(each) for each in zip(*(learner.called for learner in learners), strict=True)])
+    borders = [min(each) for each in zip(*(learner.called for learner in learners), strict=True)]
+    return {**times.seconds_between(borders), "span": (borders[1], borders[-1])}
 
 
 async def _last_model(work: Work, learners: Sequence[Learner], messages: Messages, update: arrays.Model) -> bytes:
@@ -78,7 +79,7 @@ class Learner:
 
     def __init__(self, controller: grpc.aio.Channel, messages: Messages, update: arrays.Model) -> None:
         self.called: list[float] = []
-        """When each `Train` had arrived."""
+        """The `time.time` at which each `Train` had arrived."""
         self._controller = controller
         self._messages = messages
         done = messages["metisfl.TrainDoneRequest"](model=_model(messages, update))
@@ -115,7 +116,7 @@ class Learner:
             return await self._requests.get()
 
     async def _train(self, request: bytes, context: object) -> bytes:
-        self.called.append(time.perf_counter())
+        self.called.append(time.time())
         self._requests.put_nowait(request)
         acknowledged: bytes = self._messages["metisfl.Ack"](status=True).SerializeToString()
         return acknowledged

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import resource
 import time
 from pathlib import Path
 from typing import Any
@@ -53,7 +54,8 @@ class TimedFedAvg(FedAvg):
 
     def _note(self, event_type: str) -> None:
         if event_type in EVENTS:
-            note = {"event": EVENTS[event_type], "at": time.time(), "replies": self._received_count}
+            usage = {"cpu_seconds": time.process_time(), "peak_kib": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss}
+            note = {"event": EVENTS[event_type], "at": time.time(), "replies": self._received_count, **usage}
             with Path(self.times).open("a") as file:
                 file.write(json.dumps(note) + "\n")
 

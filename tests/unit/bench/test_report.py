@@ -9,7 +9,7 @@ import pytest
 
 from benchmarks.compare import plan as compared
 from benchmarks.compare.results import file_of, write_runs
-from benchmarks.report import comparisons, page, sources, tables, words
+from benchmarks.report import comparisons, page, sources, stress, tables, words
 from benchmarks.report.__main__ import PAGE, README
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
@@ -138,6 +138,26 @@ def test_another_system_is_compared_with_this_project_in_the_same_run() -> None:
     assert not any(comparisons.round_factors(rounds, samples.SETUPS["flower"]))
 
 
+def test_the_stress_test_shows_each_figure_and_names_a_faster_system(tmp_path: Path) -> None:
+    figures = {"learners": 10, "parameters": 10_000_000, "server_cpu_seconds": 0.4, "server_peak_bytes": 3e8}
+    parts = {"dispatch_seconds": 0.5, "phase_seconds": {"train": 1.25, "aggregate": 0.05, "commit": 0.2}}
+    found = [
+        {**comparisons.of(compared.SAME_WORK), **figures, "seconds_median": 0.9},
+        {**comparisons.of(compared.DEFAULT), **figures, **parts, "seconds_median": 1.5},
+        {"system": "flower", "setup": "simulation engine", **figures, "seconds_median": 1.2, "server_peak_bytes": 2e9},
+    ]
+    write_runs(file_of(tmp_path, "stress"), [samples.run(found)])
+    measured = Comparison.read(tmp_path, "stress")
+
+    assert row(stress.rounds(measured), "10 × 10M")[1:] == ["900 ms", "1.5 s", "—", "1.2 s", "—"]
+    assert row(stress.cpu(measured), "10 × 10M")[1] == "400 ms"
+    assert row(stress.memory(measured), "10 × 10M")[1:] == ["300 MB", "300 MB", "—", "2 GB", "—"]
+    assert row(stress.phases(measured), "10 × 10M")[1:] == ["500 ms", "750 ms", "50 ms", "200 ms"]
+    readme = page.with_figures(page.BEGIN + page.END, tmp_path)
+    assert "With the same work, no other system is faster" in readme
+    assert "Compared with that, Flower is faster at 10 × 10M." in readme
+
+
 def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> None:
     write(tmp_path, "fanin", FANIN)
     write(tmp_path, "large-200x10M", LARGE)
@@ -189,7 +209,7 @@ def test_only_the_figures_of_the_readme_are_replaced(tmp_path: Path) -> None:
     assert text.startswith(f"before\n{page.BEGIN}")
     assert text.endswith(f"{page.END}after\n")
     assert "outdated" not in text
-    assert row(text, "4")[-1] == "7 s; the line alone needs 6.5 s"
+    assert "a round takes 7 s, of which the network needs 6.5 s" in text
 
 
 def test_all_results_belong_to_the_plan() -> None:

@@ -82,7 +82,7 @@ def test_errors_are_distances_from_the_exact_mean() -> None:
 
 def _notes(*rounds: tuple[float, float, float]) -> list[dict[str, object]]:
     return [
-        {"event": event, "at": at, "replies": 3}
+        {"event": event, "at": at, "replies": 3, "cpu_seconds": at / 2, "peak_kib": at}
         for times_of_round in rounds
         for event, at in zip(("start", "received", "aggregated"), times_of_round, strict=True)
     ]
@@ -93,6 +93,11 @@ def test_rounds_last_from_start_to_start_and_the_first_does_not_count() -> None:
     assert measured["seconds"] == [10, 11, 7]
     assert (measured["seconds_min"], measured["seconds_median"]) == (7, 10)
     assert measured["aggregation_seconds_median"] == 2
+
+
+def test_the_servers_cpu_time_leaves_out_the_first_round() -> None:
+    usage = times.usage_of(_notes((0, 50, 60), (61, 62, 64), (65, 66, 72)))
+    assert usage == {"server_cpu_seconds": 3, "server_peak_bytes": 72 * 1024}
 
 
 def test_a_round_that_was_not_finished_ends_the_one_before_only() -> None:

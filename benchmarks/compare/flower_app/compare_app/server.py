@@ -1,6 +1,7 @@
 """A ServerApp with Flower's own FedAvg, which notes when its rounds begin."""
 
 import json
+import resource
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -36,8 +37,9 @@ class Timed(FedAvg):
         return result
 
     def _note(self, event: str, **more: Any) -> None:
+        usage = {"cpu_seconds": time.process_time(), "peak_kib": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss}
         with self._times.open("a") as file:
-            file.write(json.dumps({"event": event, "at": time.time(), **more}) + "\n")
+            file.write(json.dumps({"event": event, "at": time.time(), **usage, **more}) + "\n")
 
 
 @app.main()
