@@ -66,7 +66,7 @@ def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[
     _check_partition(index, count, examples)
     shares = np.ones(count) if weights is None else np.asarray(weights, dtype=np.float64)
     if shares.shape != (count,) or not np.all(np.isfinite(shares)) or np.any(shares <= 0):
-        raise PartitionError(f"weights must be {count} positive numbers, one a learner: {weights}")
+        raise PartitionError(f"weights must be {count} positive numbers, one for each learner: {weights}")
     return _iid(examples, _Values.of(shares, "weights"), seed).partition(index)
 
 

@@ -65,7 +65,7 @@ class RunDocument(_Document):
     restarts: dict[str, int] = Field(description="How often each process was started again")
     seconds: float
     created_at: datetime
-    versions: dict[str, str] = Field(description="Releases of what decides a run's numbers and speed")
+    versions: dict[str, str] = Field(description="Versions of the software that affects a run's results and speed")
 
 
 class RoundSummary(CommittedRound):

@@ -59,4 +59,4 @@ class RunReason(StrEnum):
     SELECTION_FAILED = "SelectionFailed"
     """The class in selection.custom raised an exception, or returned an unusable result."""
     SECURE_AGGREGATION_FAILED = "SecureAggregationFailed"
-    """The sum of a round's masked updates could not be opened."""
+    """The sum of a round's masked updates could not be unmasked."""

@@ -226,7 +226,7 @@ class _Parser:
             case ast.Call(ast.Name("cut"), arguments, []):
                 cuts = [self._constant(each, Type(Kind.NUMBER)) for each in arguments[1:]]
                 if not cuts or any(low >= high for low, high in pairwise(cuts)):
-                    self._refuse(at, "cut takes a number and ascending limits, such as cut(size, 20, 50)")
+                    self._refuse(at, "cut takes a numeric value and ascending limits, such as cut(size, 20, 50)")
                 if len(cuts) + 1 != len(values):
                     self._refuse(at, f"these limits make {len(cuts) + 1} groups, and there are {len(values)} values")
                 return self._node(at, "cut", own, self._number(arguments[0]), constants=cuts)

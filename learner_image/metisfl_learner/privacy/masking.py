@@ -138,7 +138,7 @@ class Masks(Protection):
             case "roster" if session.roster is None:
                 if step.roster.min_contributors < self._terms.min_contributors:
                     raise SecureAggregationError(
-                        f"the controller would open sums of {step.roster.min_contributors} updates, and this learner "
+                        f"the controller would unmask sums of {step.roster.min_contributors} updates, and this learner "
                         f"has agreed to at least {self._terms.min_contributors}"
                     )
                 roster = _roster(step.roster)
@@ -170,7 +170,7 @@ class Masks(Protection):
         if self._comparison.is_controller_outdated:
             self._warn(
                 "AttestationsNotPassed",
-                "the controller's release does not pass on attestations, so a sum cannot be opened if a contributor "
+                "the controller's release does not pass on attestations, so a sum cannot be unmasked if a contributor "
                 "is lost after it has sent its values; upgrade the controller",
             )
         if not (count := sum(not member.attests for member in roster.members)):

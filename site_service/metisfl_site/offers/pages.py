@@ -264,7 +264,7 @@ def _metrics(terms: StudyTerms) -> Iterator[str]:
 
 
 def _leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
-    yield "The rows themselves stay here. Their number is sent."
+    yield "The rows themselves stay here. The number of rows is sent."
     yield from _contribution(terms)
     if dataset.policy.metrics != []:
         yield from _metrics(terms)

@@ -110,7 +110,7 @@ def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     else:
         yield _row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
     if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
-        yield _row("criteria", "how many rows each has excluded, also small numbers; results merge these")
+        yield _row("criteria", "how many rows each has excluded, even if few; results merge small counts")
     if terms.has_statistics and terms.table is not None:
         how = "masked" if terms.scheme.facts.masked else "not masked"
         what = "counts, means, spreads and histograms of the columns"

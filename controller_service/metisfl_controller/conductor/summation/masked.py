@@ -123,7 +123,7 @@ class MaskedSummation(ClearSummation):
         except SecureAggregationError as error:
             # The round is not repeated. By analysing the answers further than `Unmasking` does, the controller might
             # still remove the masks, and could then compare the sum with another one that lacks one learner.
-            message = f"the sum of the masked updates could not be opened: {error}"
+            message = f"the sum of the masked updates could not be unmasked: {error}"
             return m.SummationFailed(RunReason.SECURE_AGGREGATION_FAILED, message)
         except ValueError as error:
             return m.AggregationFailed(f"round {commit.number}: {error}")

@@ -223,7 +223,7 @@ class Statistics(SumsHost[Question]):
         total = await self.rounds.total(text, question.shape(self.table), quorum, knows)
         if is_new:
             contributors = self.rounds.sums[text].contributors
-            self._log.info("sum of %s from %s", question.kind, plural(len(contributors), "learner"))
+            self._log.info("query for %s answered by %s", question.kind, plural(len(contributors), "learner"))
         return total
 
     def _fail(self, error: Exception) -> None:

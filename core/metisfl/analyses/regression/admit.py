@@ -109,7 +109,7 @@ class Admission(Rules):
             name = self.analysis.variables[0].name
             message = (
                 f"a value of '{name}' has fewer than {min_count} rows with one of the outcomes, and a model of this "
-                "column alone would show their number, so none was fitted"
+                "column alone would reveal that count, so none was fitted"
             )
             return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=[name])
         return None
@@ -244,7 +244,7 @@ class Admission(Rules):
         names = [each.name for each in self.analysis.variables]
         message = (
             f"a cell of {listed(names)} has fewer than {self.min_count} rows with one of the outcomes, and a "
-            "model with a coefficient for each cell would show their number, so none was fitted"
+            "model with a coefficient for each cell would reveal that count, so none was fitted"
         )
         return Problem(reason=ProblemReason.TOO_FEW_EVENTS, message=message, terms=names)
 

@@ -155,7 +155,7 @@ class MaskedTraining(RoundTraining):
             )
         if self._required:
             message += (
-                "; an earlier sum of this round could not be opened, and only the same contributors may repeat it"
+                "; an earlier sum of this round could not be unmasked, and only the same contributors may repeat it"
             )
         return GiveUp(failure.reason, message)
 
@@ -292,7 +292,7 @@ class MaskedTraining(RoundTraining):
         if not opening.failure:
             return None
         commit, self._opening = opening.masked.commit, None
-        message = f"round {commit.number}: the sum of the masked updates could not be opened: {opening.failure}"
+        message = f"round {commit.number}: the sum of the masked updates could not be unmasked: {opening.failure}"
         if commit.attempts >= self._plan.max_attempts:
             return GiveUp(RunReason.SECURE_AGGREGATION_FAILED, message)
         message += "; the round begins again with the same contributors"
