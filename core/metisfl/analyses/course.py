@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from metisfl.analyses.building import build_analysis, document_of
-from metisfl.analyses.built_in import MIN_SITES, BuiltIn
+from metisfl.analyses.built_in import MIN_SITES, BuiltIn, without
 from metisfl.analyses.interface import AnalysisError, Question, Rows
-from metisfl.analyses.regression.pooled_curve import COUNT_TIMES, CoxWithPooledCurve
+from metisfl.analyses.regression.pooled_curve import CURVE, CoxWithPooledCurve
 from metisfl.analyses.sums import Step
 from metisfl.api.analyses import AnalysisResult, Problem, ProblemReason
 from metisfl.entrypoints import CodeError, explain
@@ -45,8 +45,8 @@ class Course:
             raise AnalysisError(f"first() must return a Question, and returned {type(question).__name__}")
         if isinstance(self._analysis, BuiltIn) and self._min_sites is not None:
             question = question.replace(**{MIN_SITES: self._min_sites})
-        if pools_curves and isinstance(analysis, CoxWithPooledCurve):
-            question = question.replace(**{COUNT_TIMES: 1})
+        if not pools_curves and isinstance(analysis, CoxWithPooledCurve):
+            question = without(question, CURVE)
         return self._step(1, question)
 
     def after(self, step: Step, total: Summands) -> Step | AnalysisResult:

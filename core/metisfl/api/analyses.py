@@ -408,6 +408,8 @@ class SurvivalResult(_ResultOfEvents):
     log_rank: LogRankTest | None = None
     stratified_log_rank: LogRankTest | None = Field(default=None, description="With the sites as strata")
     rounded_rows: Count | None = Field(default=None, description="Replaces rows if a group is too small to be shown")
+    pooled_survival: SkipJsonSchema[list[TeamValue]] = Field(default=[], exclude=True, repr=False)
+    """Only at the controller, for later Cox models: a rounded curve of all groups, unless a group is withheld."""
 
     @property
     def has_estimates(self) -> bool:

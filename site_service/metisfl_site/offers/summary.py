@@ -29,8 +29,8 @@ _SUMS = {
     AnalysisType.GLM: "counts and moments, and in each step the likelihood, its gradient and the information matrix",
     AnalysisType.KAPLAN_MEIER: "events and censored rows in each step of time, also single ones",
     AnalysisType.COX: (
-        "counts and moments, and in each step the likelihood and its derivatives; if a KaplanMeier of this study "
-        "counts the same times, also events and censored rows in wider steps of time"
+        "counts and moments, and in each step the likelihood and its derivatives, in the end also weighted by a "
+        "survival curve; no times"
     ),
     AnalysisType.BOOSTED_TREES: "for each level of each tree, histograms of rows and gradients, also of single rows",
     AnalysisType.CUSTOM: "whatever its code computes from the rows",

@@ -510,6 +510,27 @@ async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp
     assert [entry["examples"] for entry in entries(tmp_path / "gate", "analysis")] == [900] * 3
 
 
+def survival_study(*between):
+    curves = {"name": "curves", "type": "KaplanMeier", "time": "time", "event": "died"}
+    model = curves | {"name": "hazards", "type": "Cox", "terms": ["age"]}
+    table = {"columns": [{"name": "age"}, {"name": "dose"}, {"name": "time", "max": "1100"}, {"name": "died"}]}
+    return study(curves, *between, model, table=table, **MASKS)
+
+
+async def test_the_pooled_curve_outlasts_a_restart_and_is_in_no_result(tmp_path, hold):
+    spec, tables = survival_study(spread("dose")), [patients(100, number) for number in range(3)]
+    async with federation_of(tmp_path, 3, spec) as (start, _):
+        for number, table in enumerate(tables):
+            start(number, table)
+        await asyncio.to_thread(HELD.wait, 60)
+    HOLD.clear()
+    async with federation_of(tmp_path, 3, spec) as (start, api):
+        await asyncio.gather(*map(start, range(3), tables))
+        results = await get(api, "analyses")
+    assert results["hazards"]["proportionalHazards"][0]["timeScale"] == "PooledCurve"
+    assert "pooledSurvival" not in results["curves"]
+
+
 @pytest.mark.parametrize(
     ("first_site", "scale"),
     [
@@ -519,10 +540,7 @@ async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp
     ],
 )
 async def test_hazards_are_tested_along_the_pooled_curve_if_all_sites_support_it(tmp_path, first_site, scale):
-    curves = {"name": "curves", "type": "KaplanMeier", "time": "time", "event": "died"}
-    model = curves | {"name": "hazards", "type": "Cox", "terms": ["age"]}
-    table = {"columns": [{"name": "age"}, {"name": "time", "max": "1100"}, {"name": "died"}]}
-    async with federation_of(tmp_path, 3, study(model, curves, table=table, **MASKS)) as (start, api):
+    async with federation_of(tmp_path, 3, survival_study()) as (start, api):
         first = start(0, patients(100), **first_site)
         await asyncio.gather(first, start(1, patients(100, 1)), start(2, patients(100, 2)))
         assert (await get(api, "analyses"))["hazards"]["proportionalHazards"][0]["timeScale"] == scale

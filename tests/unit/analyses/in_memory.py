@@ -6,7 +6,6 @@ import pandas as pd
 from metisfl.analyses.building import build_analysis
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.interface import Question, Rows
-from metisfl.analyses.regression.pooled_curve import COUNT_TIMES
 from metisfl.disclosure.sites import PREFIX
 from metisfl.disclosure.sites import consenting as with_consent
 from metisfl.spec.analyses import AnalysisSpec
@@ -35,7 +34,7 @@ def rows_of(frame, names):
 
 
 def analysis_of(frame, min_count=11, masked=True, propensity=None, curves=None, **entry):
-    """`propensity`: the entry of the analysis that `weights` names. `curves`: a KaplanMeier of the same study."""
+    """`propensity`: the entry of the analysis that `weights` names. `curves`: an earlier KaplanMeier."""
     study = [AnalysisSpec(name="propensity", **propensity)] if propensity else []
     study += [AnalysisSpec(name="curves", **curves)] if curves else []
     return build_analysis(AnalysisSpec(name="it", **entry), table_of(frame, min_count), masked=masked, study=study)
@@ -53,9 +52,9 @@ def run(frame, min_count=11, masked=True, restarts=False, log=None, min_sites=1,
     if model := entry.get("propensity"):
         earlier = run(frame, min_count, masked, min_sites=min_sites, consenting=consenting, **model)
         question = analysis.first_after({"propensity": earlier})
+    if curves := entry.get("curves"):
+        question = analysis.first_after({"curves": run(frame, min_count, masked, min_sites=min_sites, **curves)})
     question = question.replace(**{} if min_sites is None else {MIN_SITES: min_sites})
-    if "curves" in entry:
-        question = question.replace(**{COUNT_TIMES: 1})
     while isinstance(question, Question):
         if restarts:
             analysis = analysis_of(frame, min_count, masked, **entry)

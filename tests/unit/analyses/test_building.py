@@ -68,7 +68,9 @@ def test_results_are_read_back_from_their_json():
     }
     document = AnalysesDocument({name: document_of(result) for name, result in results.items()})
     assert document.root["mine"].values == {"mean": pytest.approx(frame.age.mean()), "others": [1, None]}
-    assert AnalysesDocument.model_validate_json(document.to_json()) == document
+    # Only the controller has the curve for later Cox models.
+    curves = results["curves"].model_copy(update={"pooled_survival": []})
+    assert AnalysesDocument.model_validate_json(document.to_json()).root == document.root | {"curves": curves}
 
 
 @pytest.mark.parametrize("result", [None, {"set": {1}}])

@@ -70,25 +70,47 @@ def test_rounding_keeps_a_p_value_on_its_side_of_the_usual_level(exact, shown):
         ({"baseline": {"cuts": ["100"]}}, {}, False),
     ],
 )
-def test_a_model_counts_only_times_that_the_study_counts_anyway(model, curves, is_covered):
-    study = [AnalysisSpec(name="model", **COX | model), AnalysisSpec(name="curves", **CURVES | curves)]
-    assert (covering_curves(study[0], table_of(patients(20)), study) is not None) == is_covered
+def test_a_model_uses_only_an_earlier_curve_of_its_times(model, curves, is_covered):
+    model, curves = AnalysisSpec(name="model", **COX | model), AnalysisSpec(name="curves", **CURVES | curves)
+    assert (covering_curves(model, table_of(patients(20)), [curves, model]) is not None) == is_covered
+    assert covering_curves(model, table_of(patients(20)), [model, curves]) is None
 
 
-def test_the_counts_tell_no_more_than_the_time_step():
-    frame, counts = patients(), []
-    for times in (frame.time, 14 * np.ceil(frame.time / 14)):
-        run(frame.assign(time=times), **COX, curves=CURVES | {"time_step": "7"}, log=(log := []))
-        counts.append(log[0][1]["time_counts"].tolist())
-    assert counts[0] == counts[1]
+def test_a_model_of_a_subgroup_prefers_the_curve_of_that_subgroup():
+    own, model = AnalysisSpec(name="own", **CURVES, where="age > 50"), AnalysisSpec(name="it", **COX, where="age > 50")
+    assert covering_curves(model, table_of(patients(20)), [AnalysisSpec(name="all", **CURVES), own, model]) == own
 
 
-@pytest.mark.parametrize("cause", ["few events", "a site refuses"])
+def test_the_answers_do_not_show_the_time_of_a_patient_who_lacks_a_covariate():
+    """Counts by time would, if they were subtracted from those of the KaplanMeier."""
+    frame = patients()
+    frame.loc[0, "age"] = np.nan
+    result = run(frame, **COX, curves=CURVES, log=(log := []))
+    assert result.proportional_hazards[0].time_scale == "PooledCurve"
+    run(frame, **COX, log=(plain := []))
+    for (_, totals), (_, expected) in zip(log, plain, strict=True):
+        changed = {name for name in totals if not np.array_equal(totals[name], expected.get(name))}
+        assert changed <= {"curve_refusals", "trend_score", "trend_information"}
+
+
+def test_within_a_time_step_the_answers_depend_only_on_the_order_of_the_times():
+    frame, totals = patients(), []
+    ends = 7 * np.ceil(frame.time / 7)
+    for times in (frame.time, (frame.time + ends) / 2):
+        result = run(frame.assign(time=times), **COX, curves=CURVES | {"time_step": "7"}, log=(log := []))
+        assert result.proportional_hazards[0].time_scale == "PooledCurve"
+        totals.append([dict(each) for _, each in log])
+    np.testing.assert_equal(*totals)
+
+
+@pytest.mark.parametrize("cause", ["few events", "a site refuses", "a group is withheld"])
 def test_otherwise_the_result_has_the_test_along_the_curve_of_each_site(cause):
     frame = patients(50 if cause == "few events" else 900)
     if cause == "a site refuses":
         frame.loc[:11, ["site", "died", "time"]] = [[4, 1, time] for time in (1, *range(500, 511))]
-    result = run(frame, **COX, curves=CURVES)
+    if cause == "a group is withheld":
+        frame.loc[5:, "arm"] = "placebo"
+    result = run(frame, **COX, curves=CURVES | {"by": "arm"})
     assert result == run(frame, **COX)
     assert "each site's own Kaplan-Meier curve" in "".join(analyses_lines({"it": result}))
 
@@ -102,7 +124,6 @@ def questions():
 def test_a_site_ignores_the_curve_if_the_study_has_no_kaplan_meier(questions):
     site = analysis_of(patients(), **COX)
     rows = rows_of(patients(), site.columns)
-    assert "time_counts" not in site.contribute(rows, questions[0])
     np.testing.assert_equal(site.contribute(rows, questions[-1]), site.contribute(rows, without(questions[-1], CURVE)))
 
 

@@ -11,8 +11,16 @@ from time import monotonic
 from metisfl.analyses.built_in import MIN_SITES
 from metisfl.analyses.course import Course
 from metisfl.analyses.interface import AnalysisError
+from metisfl.analyses.regression.pooled_curve import covering_curves
 from metisfl.analyses.sums import Asked, Census, CensusOf, Sizes, Step
-from metisfl.api.analyses import AnalysesDocument, AnalysisResult, Problem, ProblemReason, RegressionResult
+from metisfl.api.analyses import (
+    AnalysesDocument,
+    AnalysisResult,
+    Problem,
+    ProblemReason,
+    RegressionResult,
+    SurvivalResult,
+)
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.federation.terms import sharing_a_table, table_of
@@ -155,11 +163,16 @@ class Analyses(SumsHost[Asked]):
         return await asyncio.to_thread(course.first, self.document.root, pools_curves=pools_curves)
 
     def _stored_result(self, entry: AnalysisSpec, result: AnalysisResult) -> str:
-        """After a restart, a weighted analysis also needs the coefficients that the result of its model hides."""
+        """After a restart, later analyses also need what a result hides: coefficients for weights, or a curve."""
         text = result.model_dump_json(by_alias=True)
         gives_weights = any(each.weights and each.weights.from_ == entry.name for each in self._entries.values())
         if gives_weights and isinstance(result, RegressionResult) and result.predictor:
             return json.dumps(json.loads(text) | {"predictor": result.predictor})
+        study = list(self._entries.values())
+        if isinstance(result, SurvivalResult) and entry in (
+            covering_curves(each, self._table, study) for each in study
+        ):
+            return json.dumps(json.loads(text) | {"pooledSurvival": result.pooled_survival})
         return text
 
     def _with_sites(self, entry: AnalysisSpec, result: AnalysisResult, census: Summands) -> AnalysisResult:

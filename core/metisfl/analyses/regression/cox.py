@@ -6,7 +6,7 @@ Without strata, sites would send sums for each time of an event, from which sing
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
@@ -64,11 +64,11 @@ class _Stratum:
     def mean_of_ties(self, values: Floats) -> Floats:
         return np.asarray((np.add.reduceat(values, self.starts) / self.sizes)[self.tie])
 
-    def trend(self, pooled_curve: tuple[Floats, Floats] | None) -> Floats:
+    def trend(self, pooled_curve: Callable[[Floats], Floats] | None) -> Floats:
         """For each event, one half less the Kaplan-Meier estimate just before it. Without a pooled curve, that is the
         site's own estimate, which says nothing about when events happened."""
         if pooled_curve is not None:
-            return np.asarray(0.5 - np.interp(self.event_times, *pooled_curve))
+            return 0.5 - pooled_curve(self.event_times)
         factors = (1 - self.sizes / (self.ends + 1))[::-1]
         return np.asarray(0.5 - np.append(1, factors.cumprod()[:-1])[::-1][self.tie])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import numpy as np
@@ -60,8 +61,8 @@ class Fitting:
 
     is_only_pooled: bool
     compares_sites: bool
-    pooled_curve: tuple[Floats, Floats] | None = None
-    """Times, and the survival of all sites at them. Only `pooled_curve` sets it, because a site must check it."""
+    pooled_curve: Callable[[Floats], Floats] | None = None
+    """The survival of all sites at given times. Only `pooled_curve` sets it, because a site must check it."""
 
 
 def stage_of(

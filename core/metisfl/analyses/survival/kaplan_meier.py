@@ -17,6 +17,7 @@ from metisfl.analyses.built_in import BuiltIn, Counts, Floats, listed, named, pr
 from metisfl.analyses.interface import AnalysisError, Arrays, Question, Rows, refuse_small
 from metisfl.analyses.survival.curves import Estimate, withheld_median
 from metisfl.analyses.survival.fit import log_rank_sums, log_rank_test
+from metisfl.analyses.survival.pooled import pooled_survival
 from metisfl.api.analyses import Curve, Problem, ProblemReason, SurvivalResult
 from metisfl.spec.analyses import time_cells
 
@@ -102,6 +103,7 @@ class KaplanMeier(BuiltIn):
             times=self.edges[chosen].tolist(),
             median_step=float(stride * self.spec.step_of_time) if stride > 1 or is_rounded else 0.0,
             curves=curves,
+            pooled_survival=pooled_survival(counts.sum(axis=0), self.table.min_count) if may_test else [],
             log_rank=log_rank_test(*self.log_rank_sums(totals)) if may_test else None,
             stratified_log_rank=log_rank_test(totals["excess"], symmetric(totals["variance"]))
             if may_stratify

@@ -1,0 +1,42 @@
+"""The curve of all groups together, along which a later Cox model tests proportional hazards. Pure.
+
+Sites get this curve. The exact one would tell them when each event happened, so it is computed from rounded counts in
+coarse intervals of time.
+"""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from metisfl.analyses.built_in import Counts
+from metisfl.analyses.survival.fit import at_risk
+from metisfl.analyses.survival.rounded import estimate_of_rounded
+
+_GROWTH = 1.05
+"""Intervals widen with time, so a generous `max` of the column does not make the early ones coarse."""
+
+_FEWEST_STEPS = 10
+"""With fewer steps in the curve, p-values can differ from R's by more than 0.2."""
+
+
+def interval_ends(cells: int) -> Counts:
+    """The last cell of each interval. All are even."""
+    pairs = np.unique(np.ceil(_GROWTH ** np.arange(math.log(max(cells / 2, 1), _GROWTH) + 1)))
+    return np.append(0, 2 * pairs).astype(np.int64)
+
+
+def pooled_survival(counts: Counts, min_count: int) -> list[float]:
+    """The survival at each of `interval_ends`, on straight lines between the steps. Empty if there are too few steps.
+
+    `counts`: shape (2, cells).
+    """
+    ends = interval_ends(counts.shape[1])
+    coarse = np.diff(counts.cumsum(axis=1).take(ends, axis=1, mode="clip"), prepend=0)
+    survival, _ = estimate_of_rounded(coarse)
+    is_knot = (np.diff(survival, prepend=1) < 0) & (at_risk(coarse) >= min_count)
+    if is_knot.sum() < _FEWEST_STEPS:
+        return []
+    is_knot[0] = True
+    return list(map(float, np.interp(ends, ends[is_knot], survival[is_knot])))
