@@ -17,6 +17,7 @@ from metisfl.spec import Federation
 from metisfl.spec.field_table import FIXED
 from metisfl.spec.privacy import MetricsMode, PrivacySpec, PrivacyUnit, SecureAggregationType
 from metisfl.spec.topology import TopologyType
+from metisfl.text import listed
 
 FixedValues: TypeAlias = Mapping[str, Any]
 """JSON values by their path below `spec`."""
@@ -170,6 +171,10 @@ def _changes(old: FixedValues, new: FixedValues, prefix: str = "") -> Iterator[s
             continue
         elif prefix + key == "analyses" and old[key] and new[key]:
             yield "analyses have changed, so the results of all of them are computed again"
+        elif prefix + key == "table.columns":
+            before, after = ({each["name"]: _without_unset(each) for each in side[key]} for side in (old, new))
+            names = [repr(name) for name in before | after if before.get(name) != after.get(name)]
+            yield f"table.columns differ in {listed(names) if names else 'their order'}"
         else:
             yield f"{prefix}{key} was {_shown(old[key])} and is now {_shown(new[key])}"
 

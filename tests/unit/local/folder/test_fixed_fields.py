@@ -133,7 +133,7 @@ def test_fields_that_a_later_release_adds_to_columns_are_no_change():
     stored = fixed_values(first)
     del stored["table"]["columns"][0]["label"], stored["table"]["columns"][0]["unit"]
     assert check_resumed(stored, first, has_model=True) == []
-    with pytest.raises(FixedFieldsError, match=r"table\.columns was"):
+    with pytest.raises(FixedFieldsError, match=r"table\.columns differ in"):
         check_resumed(stored, federation(table={"columns": [{"name": "age", "max": "120"}]}), has_model=True)
 
 
@@ -152,3 +152,10 @@ def test_a_run_that_is_resumed_with_other_analyses_keeps_no_earlier_results(tmp_
     assert not any(file.exists() for file in files)
     (change,) = changed_fields(folder, uid, study("dose"))
     assert change == "analyses have changed, so the results of all of them are computed again"
+
+
+@pytest.mark.parametrize(("names", "told"), [(["age"], "'ticket'"), (["ticket", "age"], "their order")])
+def test_changed_columns_are_named(tmp_path, names, told):
+    folder, uid = started(tmp_path, {"table": {"columns": [{"name": "age"}, {"name": "ticket"}]}}, has_model=False)
+    changed = {"table": {"columns": [{"name": name} for name in names]}}
+    assert changed_fields(folder, uid, changed) == [f"table.columns differ in {told}"]
