@@ -34,6 +34,7 @@ nav:
   - Start:
       - Overview: index.md
       - Install: start/install.md
+      - Your own images or table: start/own-data.md
       - Tutorial: start/tutorial.md
       - Tutorial for a consortium: start/consortium.md
       - Debugging on one machine: start/debugging.md

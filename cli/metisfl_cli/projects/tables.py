@@ -13,7 +13,9 @@ from metisfl.host.extras import TABLES
 from metisfl_cli.extras import require
 
 
-def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> dict[str, Any]:
+def draft_table(
+    file: Path, target: str | None, parameters: Mapping[str, str], *, with_person: bool = False
+) -> dict[str, Any]:
     """Returns the declaration, and prints notes on what the user should check. Raises click.ClickException."""
     require("tables", *TABLES)
     from pydantic import ValidationError
@@ -25,7 +27,9 @@ def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -
 
     try:
         options = FileOptions().overridden_by(parameters)
-        drafted = draft(file, target, options, lambda note: click.echo(f"Note: {note}", err=True))
+        drafted = draft(
+            file, target, options, lambda note: click.echo(f"Note: {note}", err=True), with_person=with_person
+        )
         TableSpec.model_validate(drafted)
     except TableError as error:
         raise click.ClickException(str(error)) from error
@@ -42,8 +46,7 @@ def table_yaml(drafted: Mapping[str, Any]) -> str:
     for column in drafted["columns"]:
         fields = (f"{key}: {value if key == 'type' else quoted(value)}" for key, value in column.items())
         lines.append(f"      - {{{', '.join(fields)}}}")
-    if "target" in drafted:
-        lines.append(f"    target: {quoted(drafted['target'])}")
+    lines += [f"    {role}: {quoted(drafted[role])}" for role in ("target", "person") if role in drafted]
     return "\n".join(lines)
 
 

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from metisfl.text import listed
 from metisfl_cli.projects.tables import draft_table, quoted, table_yaml
 
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
 DEFAULT_NAME = "my-federation"
 """The name of the federation in the templates."""
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
+_TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
+_OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -50,9 +56,14 @@ def for_framework(framework: str) -> Template:
 def for_images(folder: Path) -> Template:
     """Many data sets have the subfolders train and test, which must not become classes."""
     subfolders = _subfolders(folder)
-    for training in (each for each in subfolders if "train" in each.name.lower() and len(_subfolders(each)) > 1):
-        click.echo(f"Note: only {training} is used, and a fifth of its images is held out", err=True)
-        return for_images(training)
+    if len(subfolders) == 1 and _subfolders(subfolders[0]):
+        return for_images(subfolders[0])  # Archives often wrap their content in another folder.
+    is_divided = any(_OTHER_PART.search(each.name) for each in subfolders)
+    for each in subfolders:
+        # Among vehicles, train is a class.
+        if _TRAINING_PART.search(each.name) and (is_divided or len(_subfolders(each)) > 1):
+            click.echo(f"Note: only {each} is used, and a fifth of its images is held out", err=True)
+            return for_images(each)
     if len(subfolders) < 2:
         raise click.UsageError(f"{folder} must have one subfolder for each class, as in {folder / 'cat' / '1.jpg'}")
     click.echo(f"classes: {listed(each.name for each in subfolders)}")
@@ -61,10 +72,11 @@ def for_images(folder: Path) -> Template:
 
 def for_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> Template:
     """`parameters`: how the file is written, such as `table.decimal`."""
-    drafted = draft_table(file, target, parameters)
+    drafted = draft_table(file, target, parameters, with_person=True)
     columns = {column["name"]: column for column in drafted["columns"]}
     if target is None:
         raise click.UsageError(f"name the column to predict with --target; {file.name} has {listed(columns, 30)}")
+    targets = _read_targets(file, drafted, parameters)
     replacements = {
         "PARAMETERS": quoted({"data": str(file), **parameters}),
         "parameters={}": f"parameters={quoted(parameters)}",
@@ -73,18 +85,16 @@ def for_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> 
     if classes := columns[drafted["target"]].get("values"):
         click.echo(f"classes: {listed(classes)}")
     else:
-        replacements["DEVIATION = 0.0, 1.0"] = "DEVIATION = {}, {}".format(*_target_scale(file, drafted, parameters))
+        replacements["DEVIATION = 0.0, 1.0"] = "DEVIATION = {}, {}".format(*_target_scale(targets))
     return Template("classification" if classes else "regression", "torch", ("torch",), replacements, "TABLE")
 
 
 def _subfolders(folder: Path) -> list[Path]:
-    return sorted(filter(Path.is_dir, folder.glob("[!.]*")))
+    return sorted(each for each in folder.glob("[!.]*") if each.is_dir() and each.name != "__MACOSX")
 
 
-def _target_scale(file: Path, drafted: Mapping[str, Any], parameters: Mapping[str, str]) -> tuple[float, float]:
-    """The target's mean and standard deviation. They become part of the code, so they are rounded coarsely."""
-    import numpy as np
-
+def _read_targets(file: Path, drafted: Mapping[str, Any], parameters: Mapping[str, str]) -> NDArray[Any]:
+    """Reads all columns as the learners will, so that no project is written whose table they refuse."""
     from metisfl.spec.table import TableSpec
     from metisfl_learner.tables.errors import TableError
     from metisfl_learner.tables.options import FileOptions
@@ -95,7 +105,13 @@ def _target_scale(file: Path, drafted: Mapping[str, Any], parameters: Mapping[st
         rows = read_rows(file, columns, FileOptions().overridden_by(parameters), lambda note: None)
     except TableError as error:
         raise click.ClickException(str(error)) from error
-    values = rows.columns[drafted["target"]]
+    return rows.columns[drafted["target"]]
+
+
+def _target_scale(values: NDArray[Any]) -> tuple[float, float]:
+    """The target's mean and standard deviation. They become part of the code, so they are rounded coarsely."""
+    import numpy as np
+
     deviation = float(np.nanstd(values)) or 1.0
     digits = -math.floor(math.log10(deviation))
     return round(float(np.nanmean(values)), digits), round(deviation, digits)

@@ -34,16 +34,21 @@ _MAX_CODES = 10
 _RARE = 11
 """Values in fewer rows could identify somebody."""
 
+_MIN_PERSONS = 50
+"""With fewer persons, a learner that gets a part of the file would often have none to hold out."""
+
 _PERSON = "patient|pat|subject|participant|person|record|case|study|row|sample|customer|client"
 _IDENTIFIER = re.compile(
-    rf"(.*\W)?(id|identifier|uuid|guid|mrn|ssn|usubjid|subjid)|({_PERSON})\W?(id|no|nr|number|name|code)\.?|patient|"
-    r"subject|participant|(first|last|full|sur)? ?name|e-?mail|unnamed: \d+|\.\.\.1"
+    rf"(.*\W)?(id|identifier|uuid|guid|mrn|ssn|usubjid|subjid)|({_PERSON})\W?(id|no|nb?r|num|number|#|name|code)\.?|"
+    r"patient|subject|participant|(first|last|full|sur)? ?name|e-?mail|unnamed: \d+|\.\.\.1"
 )
 
 
-def draft(file: Path, target: str | None, options: FileOptions, note: Callable[[str], None]) -> dict[str, Any]:
+def draft(
+    file: Path, target: str | None, options: FileOptions, note: Callable[[str], None], *, with_person: bool = False
+) -> dict[str, Any]:
     """The declaration as JSON. It has no bounds, because each would be one person's value. `note` receives what to
-    check. Raises TableError."""
+    check. `with_person`: an identifier that repeats becomes `person`. Raises TableError."""
     with naming(str(file)):
         sheet = examples_of(file, Request([], options, _check_width, note, logged(note)), [])
         named = _named(sheet.headings, options)
@@ -66,7 +71,26 @@ def draft(file: Path, target: str | None, options: FileOptions, note: Callable[[
             if at and not sheet.headings[at].strip() and not each.are_empty().all():
                 note(f"column {at + 1} is left out, because it has no heading")
         drafted = list(filter(None, (column.declaration() for column in columns)))
-    return {"columns": drafted} | ({} if target is None else {"target": target})
+    roles = {"target": target, "person": _person(columns, note) if with_person else None}
+    return {"columns": drafted} | {role: name for role, name in roles.items() if name is not None}
+
+
+def _person(columns: Sequence[_Column], note: Callable[[str], None]) -> str | None:
+    """A model that is tested on other rows of the persons that it was trained on seems better than it is."""
+    repeating = [each for each in columns if each.is_identifier and 1 < len(each.counts) < each.counts.total()]
+    if not repeating:
+        return None
+    # Columns such as ward_id repeat too, but have few values.
+    column = max(repeating, key=lambda each: (len(each.counts) >= _MIN_PERSONS, each.names_person, len(each.counts)))
+    found = f"column '{column.name}' has {len(column.counts)} different values in {len(column.rows)} rows"
+    if len(column.counts) >= _MIN_PERSONS and column.counts.total() == len(column.rows):
+        note(f"{found}, so it becomes table.person: rows with the same value are held out together")
+        return column.name
+    note(
+        f"{found}. If it identifies persons, the metrics will be too good for new persons, unless you set "
+        "table.person to it in federation.yaml. Every row then needs a value"
+    )
+    return None
 
 
 def _check_width(headings: Sequence[str]) -> None:
@@ -132,6 +156,15 @@ class _Column:
         is_counter = self.filled[0] in (0, 1) and bool((np.diff(self.filled) == 1).all())
         return is_counter or bool(pc.any(pc.match_substring_regex(self.cells.texts, r"^0\d")).as_py())
 
+    @property
+    def names_person(self) -> bool:
+        return re.match(_PERSON, comparable(self.name)) is not None
+
+    @property
+    def has_many_words(self) -> bool:
+        """Whether it has more words than markers of missing values and typing errors explain, as ticket numbers do."""
+        return sum(text[:1].isalpha() for text in self.counts) > 2 * _MAX_CODES
+
     @cached_property
     def counts(self) -> Counter[str]:
         """The number of rows with each value, in the order in which the values first occur."""
@@ -156,7 +189,7 @@ class _Column:
         if self.is_identifier:
             self._note("is left out, because it seems to be an identifier")
             return None
-        if not self.is_numeric:
+        if not self.is_numeric or (self.error and self.has_many_words):
             return self._words()
         has_codes = self.are_whole and 0 < len(self.distinct) <= (_MAX_CLASSES if self.is_target else _MAX_CODES)
         if self.error:

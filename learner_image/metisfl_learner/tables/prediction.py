@@ -23,7 +23,12 @@ from metisfl_learner.tables.splitting import EVALUATE_ON
 
 
 def read_inputs(
-    model: str | os.PathLike[str], source: Any, *, parameters: Mapping[str, str] | None = None, **options: Any
+    model: str | os.PathLike[str],
+    source: Any,
+    *,
+    parameters: Mapping[str, str] | None = None,
+    strict: bool = True,
+    **options: Any,
 ) -> NDArray[np.float32]:
     """The inputs for a model: an array of shape (rows, features), with one row for each row of `source` that is not
     empty. `model`: a safetensors file, or the folder that `metisfl model export` or `metisfl run` has written.
@@ -31,6 +36,9 @@ def read_inputs(
     `source` and `options` are those of `LearnerContext.table`. `parameters` describe the file as a learner's do, such
     as `{"table.missing.chol": "0"}`; the model does not store them. The target column is not needed. Derived
     columns are computed, and `spec.where` removes no row.
+
+    With `strict=False`, a value that a category does not declare is taken as missing, and a number beyond a bound is
+    clipped. A warning counts them for each column.
 
     Raises OSError, and ValueError if the model was not trained on a table, or the table does not match its
     declaration.
@@ -46,14 +54,15 @@ def read_inputs(
         [each.name for each in table.inputs],
     )
     sources = [each for each in recipe.table.columns if each.name in recipe.behind(inputs)]
+    clips = table.is_private or not strict
     try:
-        read: Callable[..., Rows] = read_clipped if table.is_private else read_rows
+        read: Callable[..., Rows] = read_clipped if clips else read_rows
         rows = read(source, sources, chosen, log, others=[*recipe.columns, table.person])
     except TableError as error:
         if f"parameter {PREFIX}" in str(error).replace("'", ""):
             error.add_note("Give parameters as in read_inputs(model, source, parameters={'table.NAME': 'VALUE'}).")
         raise
-    rows = Derivation(rows, recipe, clips=table.is_private).table(inputs)
+    rows = Derivation(rows, recipe, clips=clips).table(inputs)
     return rows.inputs(preparation, np.arange(len(rows.numbers)))
 
 

@@ -68,6 +68,7 @@ def test_the_classes_of_a_table_are_learned(tmp_path: Path) -> None:
 
     table = load_breast_cancer(as_frame=True).frame.sample(frac=1, random_state=0)
     table["target"] = np.where(table["target"], "benign", "malignant")
+    table["scanner"] = ["not in the training", *np.resize(["old", "new"], len(table) - 1)]
     table[100:].to_csv(tmp_path / "all.csv", index=False)
     table[:100].drop(columns="target").to_csv(tmp_path / "unseen.csv", index=False)
     predicted = predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "target")

@@ -12,7 +12,8 @@ from metisfl_learner.tables import read_inputs
 if len(sys.argv) != 3:
     sys.exit(__doc__)
 # The rows are filled, scaled and encoded as in the training. They need no target column.
-inputs = torch.from_numpy(read_inputs(sys.argv[1], sys.argv[2], parameters={}))
+# With strict=False, a category that the model does not know is taken as missing, with a warning.
+inputs = torch.from_numpy(read_inputs(sys.argv[1], sys.argv[2], parameters={}, strict=False))
 classes = read_model(sys.argv[1]).input_names.names("classes")
 model = build_model(inputs.shape[1], len(classes))
 model.load_state_dict(load_file(sys.argv[1]))

@@ -1,5 +1,6 @@
 """Classifies images. The parameter `data` names a folder that has one subfolder for each class."""
 
+import zlib
 from pathlib import Path
 
 import numpy as np
@@ -8,7 +9,6 @@ from PIL import Image, ImageOps
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.partitioning import held_out_split, iid
 
 SIZE = 32
 SUFFIXES = {".bmp", ".gif", ".jpeg", ".jpg", ".pgm", ".png", ".ppm", ".tif", ".tiff", ".webp"}
@@ -33,7 +33,10 @@ def load_image(file):
     with Image.open(file) as image:
         if image.mode.startswith(("I", "F")):
             raise ValueError(f"{file} has more than 8 bits per channel; scale its values in load_image()")
-        pixels = np.array(ImageOps.exif_transpose(image).convert("RGB").resize((SIZE, SIZE)))
+        try:
+            pixels = np.array(ImageOps.exif_transpose(image).convert("RGB").resize((SIZE, SIZE)))
+        except OSError as error:
+            raise ValueError(f"{file} is damaged; replace or remove it: {error}") from None
     return torch.from_numpy(pixels).permute(2, 0, 1) / 127.5 - 1
 
 
@@ -45,18 +48,25 @@ class MyLearner(TorchLearner):
         if len(classes) < 2:
             raise ValueError(f"{folder} must have a subfolder with images for each of at least two classes")
 
-        def load_share(rows):
-            # Remove the next line if each learner has a folder of its own.
-            rows = rows[iid(len(rows), context.partition.index, context.partition.count)]
+        # A file's content decides whether it is in the held-out fifth, and who trains on it. Copies of an image thus
+        # stay together, and no image changes sides when you add others and continue the run.
+        checksums = np.array([zlib.crc32(file.read_bytes()) for file, _ in found])
+        held_out = checksums % 5 == 0
+        index, count = context.partition.index, context.partition.count  # Use 0, 1 if each learner has its own folder.
+        train = np.flatnonzero(~held_out & (checksums // 5 % count == index))
+        test = np.flatnonzero(held_out)[index::count]
+        if not len(train) or not len(test):
+            raise ValueError(f"{folder} has too few images for {count} learners to train and to test; add more")
+
+        def load(rows):
             return torch.stack([load_image(found[row][0]) for row in rows]), torch.from_numpy(labels[rows])
 
-        split = held_out_split(labels, fraction=0.2)
         self.input_names = {"classes": classes}  # The model's file stores them for predict.py.
         super().__init__(
             context,
             build_model(len(classes)),
-            train=load_share(split.train),
-            test=load_share(split.test),
+            train=load(train),
+            test=load(test),
             optimizer=torch.optim.Adam,
             pooled_metrics=["confusion_matrix"] if len(classes) <= 128 else [],
         )

@@ -395,3 +395,13 @@ def test_a_site_refuses_criteria_with_noise_although_the_controller_has_not():
     noise = pb.DifferentialPrivacy(epsilon=1, delta=1e-5, clip_norm=1)
     with pytest.raises(FatalError, match="where cannot be combined with differential privacy"):
         Gate().accept(terms_of(federation(table=UNSCALED, where="age > 1").spec, differential_privacy=noise), Mock())
+
+
+def test_prediction_can_take_an_unknown_category_as_missing(tmp_path, caplog):
+    spec = federation([{"name": "port", "type": "Category", "values": ["C", "S"]}], UNSCALED).spec
+    (tmp_path / PREPARATION_FILE).write_text(Preparation.of(spec.derived_table, None).to_json())
+    rows = pd.DataFrame({"port": ["S", "Q", "C"]})
+    with pytest.raises(TableError, match="'Q' is none of the values"):
+        read_inputs(tmp_path, rows)
+    assert read_inputs(tmp_path, rows, strict=False).tolist() == [[0, 1], [0, 0], [1, 0]]
+    assert "1 in 'port'" in caplog.text
