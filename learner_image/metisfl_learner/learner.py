@@ -69,7 +69,7 @@ class Capability(StrEnum):
     """Training with `TrainingTask.privacy`."""
 
     SHARED_NOISE = "SharedNoise"
-    """The same if `TrainingTask.privacy.is_shared`."""
+    """Training with `TrainingTask.privacy` when its `is_shared` is true."""
 
 
 class ParameterError(ValueError):
@@ -202,11 +202,12 @@ class LearnerContext:
         return table
 
     def set_persons(self, train: Any, test: Any = None) -> None:
-        """Say whose each example is, for differential privacy with unit Person. Other federations ignore it.
+        """Declare which person each example belongs to, for differential privacy with unit Person. Other federations
+        ignore it.
 
-        `train`, `test`: an id, a number or a text, for each training example and each held-out example, in their order.
-        No id may be in both. The ids stay at the site. Call it in the constructor. With `table.person`, that is not
-        needed if an adapter gets `table.train` and `table.test` unchanged.
+        `train`, `test`: the person's id (a number or a string) for each training example and each held-out example, in
+        their order. No id may be in both. The ids stay at the site. Call it in the constructor. With `table.person`,
+        that is not needed if an adapter gets `table.train` and `table.test` unchanged.
         """
         self.person_ids.declare(train, test)
 
@@ -216,8 +217,8 @@ class LearnerContext:
         `reason`: a fixed name in CamelCase, such as "RowsDropped". Raises ValueError for other text.
         `message`: what happened and what to do. External sites send it only with `--share-errors`.
         `private`: more text for the learner's log, which is never sent. Values from data or updates belong here.
-        `harmless`: the values of rows decide neither whether the warning occurs nor its message. With private
-        statistics or metrics, other warnings stay in the learner's log.
+        `harmless`: set this if neither the warning's occurrence nor its message depends on the values of rows. With
+        private statistics or metrics, other warnings stay in the learner's log.
         """
         # File names can contain surrogates, which neither protobuf nor a log in UTF-8 accepts.
         message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
@@ -500,8 +501,8 @@ class Learner(ABC):
 
     @abstractmethod
     def initial_weights(self) -> Weights:
-        """The model before training. Called at least once, for its layout. That of the first learner becomes version
-        0."""
+        """Return the model before training. This is called at least once, to find the names, shapes and dtypes of the
+        tensors. The first learner's weights become version 0 of the global model."""
 
     def train_labels(self) -> Any:
         """The class of each training example, for `metisfl partitions`; None if they have none. Optional."""
@@ -540,8 +541,8 @@ class Learner(ABC):
         """
 
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        """`train` for a caller that copies the result before it calls anything else. Override it to return views of the
-        model's own memory."""
+        """Like `train`, but the caller copies the result before it calls any other method. Override it to return views
+        of the model's own memory."""
         return self.train(weights, task)
 
     @abstractmethod
@@ -553,7 +554,8 @@ class Learner(ABC):
         return self.evaluate(weights)
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
-        """`evaluate` for a task that only evaluates. Override it to use the task's deadline or cancellation."""
+        """Called instead of `evaluate` in a task without training. Override it to use the task's deadline or
+        cancellation."""
         return self.evaluate(weights)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:

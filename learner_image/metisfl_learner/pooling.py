@@ -35,7 +35,8 @@ _NAMES = [name for name in POOLED_METRICS if name != NOISY_COUNTS]
 
 
 def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
-    """What an adapter pools. `private`: `LearnerContext.private_metrics`. Raises ValueError for unknown names."""
+    """Return the names of the metrics for which an adapter collects sums. Pass `LearnerContext.private_metrics` as
+    `private`. Raises ValueError for unknown names."""
     known = PooledMetrics(names).names
     return [PREDICTIONS] if private else known
 
@@ -98,8 +99,8 @@ class PooledMetrics:
         self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
 
     def add_decisions(self, targets: Any, predicted: Any) -> None:
-        """The same for yes-or-no decisions, 0 or 1, of shape (examples,) or, with several labels, (examples, labels).
-        Several labels have no confusion matrix."""
+        """As `add_classes`, for yes-or-no decisions, 0 or 1, of shape (examples,) or, with several labels, (examples,
+        labels). Several labels have no confusion matrix."""
         if np.ndim(predicted) > 2:
             raise ValueError(f"decisions have shape {np.shape(predicted)}; reshape them to (examples, labels)")
         targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
@@ -118,7 +119,7 @@ class PooledMetrics:
                 self.add_risks(targets, 1 / (1 + np.exp(-np.asarray(logits, np.float64))))
 
     def add_scores(self, targets: Any, scores: Any) -> None:
-        """As `add_logits`, but only for auc: for scores that rank examples and are no log-odds, such as margins."""
+        """As `add_logits`, but only for auc: for scores that rank examples but are not log-odds, such as margins."""
         if self._predictions is not None and (pair := np.hstack(_columns(targets, scores))).shape[1] == 2:
             self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
@@ -128,7 +129,7 @@ class PooledMetrics:
         self._add_columns(CALIBRATION, calibration.sums_of, targets, _probabilities(risks))
 
     def add_class_logits(self, targets: Any, logits: Any) -> None:
-        """The same for each class against the rest. `targets`: the numbers of the classes. `logits`: shape (examples,
+        """As `add_logits`, for each class against the rest. `targets`: the class indices. `logits`: shape (examples,
         classes), before softmax; logarithms of probabilities will do."""
         if self.needs_scores:
             values = np.asarray(logits, np.float64)
@@ -140,7 +141,7 @@ class PooledMetrics:
             self.add_logits(np.reshape(targets, (-1, 1)) == classes, np.transpose(odds))
 
     def add_probabilities(self, targets: Any, probabilities: Any) -> None:
-        """As `add_logits`, for probabilities of 1."""
+        """As `add_logits`, but takes the predicted probability of class 1 instead of its log-odds."""
         if self.needs_scores:
             values = _probabilities(probabilities)
             with np.errstate(divide="ignore"):
@@ -172,7 +173,7 @@ class PooledMetrics:
             self._add("r2", lambda: [count, errors, mean, np.square(targets - mean).sum(axis=0)])
 
     def add_cross_entropy(self, total: float, tokens: int) -> None:
-        """For perplexity. `total`: the sum of the cross-entropies of so many tokens, in nats."""
+        """For perplexity. `total`: the sum of the tokens' cross-entropies, in nats. `tokens`: their number."""
         self._add("perplexity", lambda: [tokens, total])
 
     def _add_columns(self, name: str, of_column: Callable[[Any, Any], Sums], targets: Any, scores: Any) -> None:

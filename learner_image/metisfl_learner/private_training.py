@@ -90,7 +90,8 @@ class PrivateTraining:
         self.submitted, self.penalty = sums, penalty or {}
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
-        """The rows of secret Poisson samples of the units. Raises ValueError if they have not been charged."""
+        """Yield the row indices of each batch. A batch is a secret Poisson sample of the units (examples or persons).
+        Raises ValueError if the batches have not been charged to the privacy budget."""
         if examples != (self.examples if self.persons is None else self.persons.rows):
             count = f" {self.examples}" if self.persons is None else ""
             raise ValueError(f"with differential privacy, batches are drawn from all{count} train_examples")
@@ -104,8 +105,8 @@ class PrivateTraining:
             yield rows
 
     def sizes(self, rows: int) -> NDArray[np.int64]:
-        """How many of the latest batch's `rows` each of its units has. The rows of a unit follow each other. Raises
-        ValueError if the unit is Person and that batch has another length."""
+        """Return the number of rows of each unit in the latest batch. `rows` is the length of that batch, in which the
+        rows of a unit are consecutive. Raises ValueError if the unit is Person and that batch has another length."""
         if self.persons is None:
             return np.ones(rows, np.int64)
         if rows != self._sizes.sum():
@@ -149,11 +150,12 @@ class PrivateTraining:
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """`noisy_mean` from the flat gradient of each of `units`. Only some of them are in memory at a time."""
+        """Like `noisy_mean`, but takes one flattened gradient of length `parameters` for each entry of `units`. It
+        holds only some of these gradients in memory at a time."""
         return self.with_noise(self.clip_norm * self.clipped_sum_of_units(gradients, parameters))
 
     def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """The same for `clipped_sum`."""
+        """Like `clipped_sum`, but takes the arguments of `noisy_mean_of_units`."""
         total, remaining = np.zeros(parameters), iter(gradients)
         for first in remaining:
             part = [first, *islice(remaining, _PART_VALUES // max(1, parameters))]
@@ -182,8 +184,8 @@ class PrivateTraining:
         return total
 
     def was_followed(self, parameters: int) -> bool:
-        """Whether all batches were drawn, and noise for this many parameters in each. This finds loops that know
-        nothing of differential privacy. It cannot show that a loop is right."""
+        """Return whether the training loop drew all batches, and drew noise for `parameters` values in each step. This
+        detects loops that ignore differential privacy. It cannot show that a loop is right."""
         has_noise = self.submitted is not None if self.is_shared else self._noise_drawn >= self.steps * parameters
         return self._batches_drawn == self.steps and has_noise
 
@@ -194,7 +196,7 @@ class PrivateTraining:
 
     def could_be_clipped(self, norm: float) -> bool:
         """False if a sum of the clipped gradients cannot have this L2 norm, in multiples of `clip_norm`. This finds
-        many loops that do not clip, or that submit another unit."""
+        many loops that do not clip, or whose sum is not in multiples of `clip_norm`."""
         return norm <= self._units_drawn * (1 + _ROUNDING)
 
     @property

@@ -2735,7 +2735,7 @@ spec:
                 round gets no task for that round'
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || !(self.aggregation.rule in [''Scaffold''])'
-              message: 'protocol.synchronous.overlap requires another aggregation.rule than Scaffold: a training needs the
+              message: 'protocol.synchronous.overlap requires an aggregation.rule other than Scaffold: a training needs the
                 control variates of its own round'
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || self.aggregation.serverOptimizer.type == ''None'''
@@ -2818,14 +2818,14 @@ spec:
                 own'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.differentialPrivacy)
                 && has(self.privacy.differentialPrivacy.sharedNoise))'
-              message: 'learnerGroups[].aggregator requires no privacy.differentialPrivacy.sharedNoise: all shares of the
-                noise must be in one masked sum'
+              message: 'learnerGroups[].aggregator requires a federation without privacy.differentialPrivacy.sharedNoise:
+                all shares of the noise must be in one masked sum'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.topology.type == ''Swarm'')'
               message: 'learnerGroups[].aggregator requires topology Central: an aggregator''s controller must read the models'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.privacy) && has(self.privacy.secureAggregation)
                 && self.privacy.secureAggregation.type == ''Ckks'')'
-              message: 'learnerGroups[].aggregator requires no privacy.secureAggregation of type Ckks: an aggregator''s controller
-                must read the models'
+              message: 'learnerGroups[].aggregator requires a federation without privacy.secureAggregation.type Ckks: an aggregator''s
+                controller must read the models'
             - rule: '!(self.controller.expose.type in [''Ingress'', ''Gateway''] && self.security.tls.mode == ''Disabled'')'
               message: 'controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not
                 be Disabled'
@@ -2961,14 +2961,15 @@ spec:
             - rule: '!(self.topology.type == ''Swarm'') || self.transport.codec == ''Float32'''
               message: 'topology Swarm requires transport.codec Float32: learners encrypt whole models in their own dtypes'
             - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
-              message: 'topology Swarm requires no privacy.secureAggregation: the learner that merges reads each update'
+              message: 'topology Swarm requires a federation without privacy.secureAggregation: the learner that merges reads
+                each update'
             - rule: '!(self.topology.type == ''Swarm'') || !(has(self.privacy) && has(self.privacy.differentialPrivacy) &&
                 self.privacy.differentialPrivacy.unit == ''Learner'')'
               message: 'topology Swarm requires privacy.differentialPrivacy.unit Example or Person: with unit Learner, the
                 controller clips the updates and adds the noise'
             - rule: '!(self.topology.type == ''Swarm'') || !has(self.parent)'
-              message: 'topology Swarm requires no parent: the controller of a group must read the models that it exchanges
-                with its parent'
+              message: 'topology Swarm requires a federation without parent: the controller of a group must read the models
+                that it exchanges with its parent'
             - rule: '!(self.topology.type == ''Swarm'') || (!has(self.topology.swarm) || !has(self.topology.swarm.mergeGroups)
                 || self.topology.swarm.mergeGroups.all(name, self.learnerGroups.exists(g, g.name == name && (!has(g.role)
                 || g.role == ''Learner''))))'
@@ -3004,8 +3005,8 @@ spec:
               message: 'privacy.secureAggregation.type Ckks requires the default clippingRange: only masks clip values'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
                 ''Ckks'') || !has(self.parent)'
-              message: 'privacy.secureAggregation.type Ckks requires no parent: the controller of a group must read the models
-                that it exchanges with its parent'
+              message: 'privacy.secureAggregation.type Ckks requires a federation without parent: the controller of a group
+                must read the models that it exchanges with its parent'
             - rule: '!has(self.security.modelKeySecretRef) || has(self.privacy) && has(self.privacy.secureAggregation) &&
                 self.privacy.secureAggregation.type == ''Ckks'' || self.topology.type == ''Swarm'''
               message: 'security.modelKeySecretRef requires privacy.secureAggregation.type Ckks or topology.type Swarm: a
@@ -3035,8 +3036,8 @@ spec:
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || !((self.learnerGroups.exists(g, has(g.role)
                 && g.role == ''Evaluator'')))'
-              message: 'privacy.differentialPrivacy.metrics Private requires no learner group with role Evaluator: the metrics
-                of evaluators are exact'
+              message: 'privacy.differentialPrivacy.metrics Private requires that no learner group has role Evaluator: the
+                metrics of evaluators are exact'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || !(self.selection.type == ''PowerOfChoice'')'
               message: 'privacy.differentialPrivacy.metrics Private requires a selection other than PowerOfChoice: learners
@@ -3113,8 +3114,8 @@ spec:
                 in a sum with equal weights'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
-              message: 'privacy.differentialPrivacy with unit Learner requires no secureAggregation: the controller clips
-                each update'
+              message: 'privacy.differentialPrivacy with unit Learner requires a federation without secureAggregation: the
+                controller clips each update'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || (!(self.evaluation.localBaseline == true) && (!has(self.termination.targetMetric) || has(self.termination.targetMetric)
                 && self.termination.targetMetric.source == ''Evaluators'')) && (!has(self.termination.plateau) || has(self.termination.plateau)

@@ -23,7 +23,8 @@ Result: TypeAlias = AnalysisResult | dict[str, Any]
 
 
 class AnalysisError(ValueError):
-    """A site cannot answer. The message has no value or count from its rows, so the controller may be told."""
+    """Raised if a site cannot answer. The message may be sent to the controller, so it must not contain values or
+    counts from the site's rows."""
 
 
 class Question(Mapping[str, NDArray[Any]]):
@@ -54,8 +55,8 @@ class Question(Mapping[str, NDArray[Any]]):
         return Question(**{**self._arrays, **arrays})
 
     def checked(self, name: str, shape: tuple[int, ...], low: float = -1e100, high: float = 1e100) -> NDArray[Any]:
-        """The array, for a site that does not trust the controller. Raises AnalysisError unless it has this shape, and
-        all values are from `low` to `high`."""
+        """Return the array `name` after validating it, so that a site need not trust the controller. Raises
+        AnalysisError unless it has this shape, and all values are from `low` to `high`."""
         array = self._arrays.get(name)
         if (
             array is None
@@ -97,7 +98,7 @@ class Rows:
         return len(self.held_out)
 
     def complete(self, *names: str) -> NDArray[np.bool_]:
-        """Shape (len(rows),): the rows that have a value in each of these columns."""
+        """Return a boolean mask of shape (len(rows),) that marks the rows with a value in each of these columns."""
         missing = np.zeros(len(self), np.bool_)
         for name in names:
             missing |= np.isnan(self[name])
@@ -105,7 +106,7 @@ class Rows:
 
     @classmethod
     def empty(cls, names: list[str]) -> Rows:
-        """No rows. The controller learns the shapes of an answer from them."""
+        """Return these columns without any rows. The controller uses them to find the shapes of an answer."""
         return cls({name: np.zeros(0) for name in names}, np.zeros(0, np.bool_))
 
 
@@ -142,8 +143,8 @@ class Analysis(ABC):
 
         Names, shapes and types may depend on the question, but not on the rows, of which there may be none. Integers
         are counts: they and their totals are from 0 to below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude,
-        and are added exactly in multiples of 2⁻¹⁸⁰. An answer holds a million counts, and a float takes as much room as
-        20. Raise AnalysisError if the question or the rows are not valid.
+        and are added exactly in multiples of 2⁻¹⁸⁰. An answer can hold a million counts, and one float takes as much
+        room as 20 counts. Raise AnalysisError if the question or the rows are not valid.
         """
 
     @abstractmethod
@@ -151,13 +152,15 @@ class Analysis(ABC):
         """The next question or the result, from the totals of all sites' answers to `question`."""
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
-        """Shape (len(rows),): the rows whose values enter the sums. A site's policy may require a number of them."""
+        """Return a boolean mask of shape (len(rows),) that marks the rows whose values enter the sums. A site's policy
+        may require a minimum number of such rows."""
         return np.ones(len(rows), np.bool_)
 
     def check(self, rows: Rows, min_count: int) -> None:
         """Raise AnalysisError if the site must not answer. A site calls this once, before its first answer.
 
-        By default, a site without masks refuses if it would use some rows, but those of fewer than `min_count` persons.
+        By default, a site without masks refuses if the rows that it would use belong to fewer than `min_count` persons.
+        It does answer if it would use no rows at all.
         """
         used = self.used(rows)
         count = int(used.sum()) if rows.persons is None else len(np.unique(rows.persons[used]))

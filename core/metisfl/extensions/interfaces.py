@@ -94,10 +94,10 @@ class Aggregation(Extension, ABC):
 
     @abstractmethod
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
-        """The next model, with the names and shapes of `model` and finite values.
+        """Return the next global model. It must have the names and shapes of `model`, and only finite values.
 
         `model`: the trainable floating-point tensors that the learners received, read-only, in float32 or, if the model
-        has that, in float64. All other tensors get the weighted mean. `updates`: in the order of the learners' names.
+        has that, in float64. All other tensors get the weighted mean. `updates` is sorted by learner name.
         """
 
 
@@ -110,7 +110,8 @@ class Selection(Extension, ABC):
 
     @abstractmethod
     def select(self, candidates: Sequence[Candidate], count: int) -> Iterable[Candidate]:
-        """Exactly `count` different candidates. `candidates`: at least `count`, in the order of their names.
+        """Return exactly `count` of the candidates, without duplicates. `candidates` is sorted by name, and has at
+        least `count` entries.
 
         `count` is `custom.learners` plus the protocol's `overSelect`, and at most the number of candidates. If a round
         needs replacements, the method is called again with the learners that are not in the round.

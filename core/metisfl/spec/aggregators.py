@@ -93,12 +93,16 @@ _REQUIREMENTS = (
     ),
     _Requirement("evaluation.localBaseline false", "an aggregator has no data of its own", ~LOCAL_BASELINE),
     _Requirement(
-        "no privacy.differentialPrivacy.sharedNoise",
+        "a federation without privacy.differentialPrivacy.sharedNoise",
         "all shares of the noise must be in one masked sum",
         ~has("privacy.differentialPrivacy.sharedNoise"),
     ),
     _Requirement("topology Central", "an aggregator's controller must read the models", ~SWARM),
-    _Requirement("no privacy.secureAggregation of type Ckks", "an aggregator's controller must read the models", ~CKKS),
+    _Requirement(
+        "a federation without privacy.secureAggregation.type Ckks",
+        "an aggregator's controller must read the models",
+        ~CKKS,
+    ),
 )
 
 

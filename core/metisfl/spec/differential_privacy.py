@@ -78,7 +78,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "a unit other than Learner", "the noise hides one example or person in a learner's histogram", NOISE_AT_LEARNERS
     ),
     _PRIVATE_METRICS.requires(
-        "no learner group with role Evaluator", "the metrics of evaluators are exact", ~HAS_EVALUATORS
+        "that no learner group has role Evaluator", "the metrics of evaluators are exact", ~HAS_EVALUATORS
     ),
     _PRIVATE_METRICS.requires(
         "a selection other than PowerOfChoice",
@@ -149,7 +149,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         & equals("aggregation.keepUpdates", 0),
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
-        "no secureAggregation", "the controller clips each update", ~SECURE_AGGREGATION
+        "a federation without secureAggregation", "the controller clips each update", ~SECURE_AGGREGATION
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
         "source Evaluators in targetMetric and plateau, and no localBaseline",

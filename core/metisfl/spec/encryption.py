@@ -55,7 +55,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         equals("privacy.secureAggregation.clippingRange", _CLIPPING_RANGE),
     ),
     _CKKS.requires(
-        "no parent", "the controller of a group must read the models that it exchanges with its parent", ~has("parent")
+        "a federation without parent",
+        "the controller of a group must read the models that it exchanges with its parent",
+        ~has("parent"),
     ),
     require(
         has(_KEY_SECRET).implies(CKKS | SWARM),

@@ -28,7 +28,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "lateUpdates Drop", "a learner whose update counts in the next round gets no task for that round", ~LATE_UPDATES
     ),
     _OVERLAP.requires(
-        f"another aggregation.rule than {' or '.join(_CONTROL_VARIATES)}",
+        f"an aggregation.rule other than {' or '.join(_CONTROL_VARIATES)}",
         "a training needs the control variates of its own round",
         ~one_of("aggregation.rule", _CONTROL_VARIATES),
     ),

@@ -82,14 +82,20 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         equals("aggregation.keepUpdates", 0) & ~has("aggregation.clipNorm"),
     ),
     _SWARM.requires("transport.codec Float32", "learners encrypt whole models in their own dtypes", FLOAT32),
-    _SWARM.requires("no privacy.secureAggregation", "the learner that merges reads each update", ~SECURE_AGGREGATION),
+    _SWARM.requires(
+        "a federation without privacy.secureAggregation",
+        "the learner that merges reads each update",
+        ~SECURE_AGGREGATION,
+    ),
     _SWARM.requires(
         "privacy.differentialPrivacy.unit Example or Person",
         "with unit Learner, the controller clips the updates and adds the noise",
         ~NOISE_AT_CONTROLLER,
     ),
     _SWARM.requires(
-        "no parent", "the controller of a group must read the models that it exchanges with its parent", ~has("parent")
+        "a federation without parent",
+        "the controller of a group must read the models that it exchanges with its parent",
+        ~has("parent"),
     ),
     _SWARM.requires(
         "that topology.swarm.mergeGroups names learner groups with role Learner",

@@ -31,8 +31,9 @@ Examples = tuple[Array, Array]
 
 
 class NumpyLearner(Learner):
-    """Give it the initial weights and the data, and define `gradient` and `measure`; the loop is here, FedProx's term
-    and SCAFFOLD's correction included. With differential privacy, `gradient` is called for each example or person.
+    """A learner for NumPy models. Pass the initial weights and the data, and define `gradient` and `measure`. The class
+    provides the training loop, including FedProx's term and SCAFFOLD's correction. With differential privacy,
+    `gradient` is called for each example or person.
 
     `train` and `test` are (inputs, targets); `test` may have length 0.
 
@@ -77,7 +78,7 @@ class NumpyLearner(Learner):
             raise TypeError("train and test must both be (inputs, targets), unless a Reusable learner gives neither")
 
     def set_examples(self, train: Examples, test: Examples) -> None:
-        """For `Reusable.load_client`: the client's data, which the constructor then does not get."""
+        """Set the client's data. Call this in `Reusable.load_client`, instead of passing data to the constructor."""
         self._train = train
         self._test = test
         self.train_examples = _length("train", train)

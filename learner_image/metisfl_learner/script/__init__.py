@@ -37,10 +37,11 @@ def rounds(
     - `model`: a torch module, also in DistributedDataParallel, sharded by FSDP2, or compiled. Or a dictionary of NumPy
       arrays, which are changed in place; read-only arrays are frozen.
     - `examples`, `test_examples`: the site's DataLoaders, data sets or tuples of arrays, or only their numbers of
-      examples. They are the totals of the site, not the share of one rank. Numbers cannot show a changed split.
+      examples. They are the totals of the site, not the share of one rank. If you pass only numbers, the learner cannot
+      detect that the split into training and held-out examples has changed.
     - `evaluate`: returns the site's metrics by name, or an `Evaluation`. It runs in all ranks. If each
-      evaluates a part, return an `Evaluation` with the number of that rank's examples. Otherwise, rank 0 counts. For a
-      model with lazy layers, it also runs once before the first round.
+      evaluates a part, return an `Evaluation` with the number of that rank's examples. Otherwise, the metrics of rank 0
+      are used. For a model with lazy layers, it also runs once before the first round.
     - `batch_size`: the examples in one optimiser step, over all ranks. A policy with `minBatchSize` requires it.
     - `send`: which tensors of a module are sent in each round, as for `TorchLearner`.
     - `alone`: the number of epochs outside of a federation.
@@ -113,6 +114,7 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
 
 
 def context() -> ScriptContext:
-    """The script's parameters and its partition of the data. Outside of a federation: none, and partition 0 of 1."""
+    """The script's parameters and its partition of the data. Outside of a federation, there are no parameters, and the
+    partition is 0 of 1."""
     exchange = Exchange.of_script()
     return ScriptContext() if exchange is None else exchange.read_context()

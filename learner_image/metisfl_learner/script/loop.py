@@ -103,8 +103,8 @@ class Epoch(int):
         return self._round.cancelled()
 
     def report(self, metrics: Mapping[str, Any], *, steps: int = 0) -> None:
-        """Send metrics of the training with the update, as the mean of the ranks that report them. `steps`: those of
-        this epoch, if no torch optimiser takes them."""
+        """Send metrics of the training with the update, as the mean of the ranks that report them. If you do not use a
+        torch optimiser, pass the number of steps in this epoch as `steps`."""
         self._round.metrics.update(_numbers(metrics))
         self._round.steps += steps
 

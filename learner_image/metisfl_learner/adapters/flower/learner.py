@@ -43,8 +43,9 @@ class FlowerLearner(Learner):
     all state of a learner.
 
     The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions", and its
-    settings as `config` says. It trains for whole epochs: steps are rounded to them. FedProx is for its own code to do:
-    name Capability.PROXIMAL_TERM in `supports` if it uses "proximal-mu". A cancelled task ends when the client returns.
+    settings as `config` says. It trains for whole epochs: steps are rounded to them. The adapter does not add FedProx's
+    term. If the client does so with "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. A cancelled task ends
+    when the client returns.
 
     The constructor lets the client evaluate the model, to learn how many held-out examples it has. Raises ValueError if
     there is no model.
@@ -126,8 +127,8 @@ class FlowerLearner(Learner):
         return Evaluation(reply.examples, _numbers(reply.metrics, self.context))
 
     def config(self, task: TrainingTask) -> Config:
-        """What the client finds in the run configuration, and gets with each message. `fit` and `evaluate` get the
-        names with _ for -.
+        """Return the settings that the client gets in its run configuration and with each message. For `fit` and
+        `evaluate`, hyphens in the names become underscores.
 
         These are the names of Flower's own examples. The Federation's parameters are added, and replace them. For an
         evaluation, `task` is the last one of training.

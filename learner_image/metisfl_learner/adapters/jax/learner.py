@@ -46,7 +46,7 @@ from metisfl_learner.training_checks import check_steps, warn_of_unused_optimize
 
 
 class JaxLearner(Learner):
-    """A learner around a loss, as a function of parameters.
+    """A learner that trains JAX parameters to minimise your loss function.
 
     `params` is any pytree. Its arrays travel under their paths, such as "dense.kernel". `loss(params, *batch)` is the
     mean loss of a batch: it gets each array of a tuple, or a whole dictionary. If it has an argument `rng`, it gets a
@@ -60,8 +60,8 @@ class JaxLearner(Learner):
     decisions, or logits and the numbers of the classes.
 
     Models with running statistics or random keys give these as `state`. Then it is `loss(params, state, *batch)`, which
-    returns the loss and the next state, and `metrics(params, state, *batch)`. Keys are not sent, and each task and each
-    learner has other ones.
+    returns the loss and the next state, and `metrics(params, state, *batch)`. Random keys are not sent, and differ for
+    each task and each learner.
 
     Raises ValueError for data that cannot be trained on.
     """

@@ -168,7 +168,7 @@ class KerasLearner(Learner):
         return Evaluation(self.test_examples, self._reported(logs), sums=sums)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
-        """Keras always saves layers with LoRA merged."""
+        """Save the model in Keras's format. LoRA weights are always merged into their layers, regardless of `merge`."""
         load_weights(self.model, weights)
         inputs = examples.first_inputs(self._train if self.train_examples else self._test)
         export_keras(self.model, folder, inputs, self.context.warn)

@@ -61,10 +61,10 @@ class SklearnLearner(Learner):
 
     It trains estimators that have `partial_fit` and weights (SGDClassifier, MLPClassifier and the like), linear ones
     with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans, all with their own settings, the learning
-    rate included. `classes` are those of the whole federation, of which a learner may lack some; classifiers need them.
-    Scalers in a pipeline travel with the model: those of the learner that made version 0 are used by all. Override
-    `measure` for other metrics. The columns of tables, the classes, and the categories and vocabularies of fitted
-    transformers become `input_names`.
+    rate included. For a classifier, `classes` must list all classes of the federation, even those that this learner's
+    data lack. Scalers in a pipeline travel with the model: those of the learner that made version 0 are used by all.
+    Override `measure` for other metrics. The columns of tables, the classes, and the categories and vocabularies of
+    fitted transformers become `input_names`.
 
     `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. Of two
     classes, the later one in sorted order is the positive one.
@@ -285,8 +285,9 @@ class SklearnLearner(Learner):
 def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterable[Any] | None = None) -> Any:
     """A trained copy of an estimator or a pipeline, from a model file (`metisfl.read_model`).
 
-    `examples` are inputs of any number, of which only the columns matter. `classes` as for SklearnLearner. Raises
-    ValueError if the arrays do not fit, or if the model was trained with other columns, classes or vocabularies.
+    `examples` can have any number of input rows, because only their columns matter. `classes` is the same as for
+    SklearnLearner. Raises ValueError if the arrays do not fit, or if the model was trained with other columns, classes
+    or vocabularies.
     """
     known = _known_classes(estimator, classes, [])
     model = estimators.prepare(estimator, examples, _any_targets(weights, _length(examples), known), known)

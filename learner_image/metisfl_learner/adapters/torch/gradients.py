@@ -13,9 +13,10 @@ from metisfl_learner.learner import Array
 
 
 class ProximalTerm:
-    """The gradient of FedProx's term, mu / 2 · |w − w_received|², for parameters that hold the received model now.
+    """Adds the gradient of FedProx's proximal term, mu / 2 · |w − w_received|², to the parameters' gradients.
 
-    The anchor is a copy of their values at construction, one more model in memory.
+    Create it after you load the global model, and before you train. The constructor copies the parameters as
+    w_received, so it needs memory for one more copy of the model.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter], mu: float) -> None:
@@ -23,9 +24,9 @@ class ProximalTerm:
         self._mu = mu
 
     def add_to_gradients(self, scale: float = 1.0) -> None:
-        """To be called after each backward pass. A parameter without a gradient has not left its anchor.
+        """Call this after each backward pass. It skips parameters that have no gradient.
 
-        `scale`: the factor of a loss scale that the gradients still have.
+        If you use loss scaling and have not unscaled the gradients yet, pass the scaling factor as `scale`.
         """
         with torch.no_grad():
             for parameter, anchor in self._anchored:

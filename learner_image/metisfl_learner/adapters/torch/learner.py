@@ -184,7 +184,7 @@ class TorchLearner(ModuleLearner):
             )
 
     def set_examples(self, train: Examples | None, test: Examples | None) -> None:
-        """For `Reusable.load_client`: the client's data, which the constructor then does not get."""
+        """Set the client's data. Call this in `Reusable.load_client`, instead of passing data to the constructor."""
         context = self.context
         self._begin_with(train, test, self.__collate)
         self._kept = KeptState(context) if self.__keep_optimizer else None

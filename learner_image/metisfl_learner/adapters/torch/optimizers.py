@@ -10,7 +10,7 @@ from torch import nn
 
 
 class Optimizer(Protocol):
-    """What the loop needs of an optimiser; those of torch.optim have it."""
+    """The methods that the training loop calls on an optimiser. The optimisers of torch.optim provide them."""
 
     def zero_grad(self) -> None: ...
 

@@ -80,7 +80,7 @@ def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> 
 
 
 def tied_names(module: nn.Module) -> dict[str, str]:
-    """Names in the module's state that stand for a tensor which has an earlier name, with that name.
+    """Find the tensors that have several names in the module's state, and map each later name to the first one.
 
     A language model whose output layer shares the weights of its embedding gives {"head.weight": "embedding.weight"}.
     """
