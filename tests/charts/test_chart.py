@@ -267,6 +267,16 @@ def test_pull_secrets_are_not_shared_unless_that_was_chosen(render: Render, choi
     assert OperatorSettings.from_environment(environment(private)).pull_secrets is None
 
 
+@pytest.mark.parametrize(
+    ("replicas", "pods"),
+    [(1, "deployment/metisfl"), (2, "-l app.kubernetes.io/name=metisfl-operator --prefix --tail=-1")],
+)
+def test_the_notes_show_the_log_of_every_replica(chart: Chart, replicas: int, pods: str) -> None:
+    """For a Deployment, kubectl picks one pod, which may not be the leader."""
+    notes = chart.render({"replicas": replicas}, name="metisfl", namespace="ops")["metisfl/templates/NOTES.txt"]
+    assert f"    kubectl logs -n ops {pods}" in notes.splitlines()
+
+
 def test_replicas_prefer_different_nodes(render: Render) -> None:
     deployment = one(render(replicas=2), "Deployment")
     kubernetes_validate.validate(deployment, FEW[-1], strict=True)
