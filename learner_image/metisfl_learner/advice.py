@@ -17,6 +17,7 @@ from typing import Any
 from metisfl.entrypoints import users_frames
 from metisfl.text import listed
 from metisfl_learner.learner import Learner
+from metisfl_learner.members import documented
 
 _BATCH = "the batch: "
 _ADVICE = {
@@ -58,7 +59,7 @@ def advise(error: BaseException, learner: Learner | None = None) -> None:
     remedy = _remedy(error)
     if learner is not None and not _has_batch(error):
         with suppress(Exception):  # The learner may be incomplete, and its own error matters more.
-            train, _ = learner.example_sets()
+            train, _ = documented(learner).example_sets()
             if isinstance(train, tuple | Mapping):
                 error.add_note(f"the training examples: {_shapes(train)}")
     if line := _raising_line(error) or (remedy and learner is not None and _constructor_line(learner)):

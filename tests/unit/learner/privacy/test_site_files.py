@@ -23,7 +23,7 @@ HEAD = "apiVersion: metisfl.dev/v1alpha1\nkind: SitePolicy\n"
         (f"{HEAD}spec: {{minBatchsize: 3}}", "minBatchSize"),
         (f"{HEAD}spec: {{}}\nminBatchSize: 3", "minBatchSize"),
         (f"{HEAD}spec:\n  secureAggregation:\n", "spec.secureAggregation: has no value"),
-        (f"{HEAD}spec: {{parameters: {{hidden: [32]}}}}", "spec.parameters.hidden"),
+        (f"{HEAD}spec: {{parameters: {{hidden: 32}}}}", "spec.parameters.hidden"),
         (f"{HEAD}spec: {{maxTrainings: 1, maxTrainings: 9}}", "twice"),
         ("", "no site policy"),
     ],
@@ -32,6 +32,11 @@ def test_a_policy_that_could_be_misread_is_refused(tmp_path, text, message):
     (tmp_path / "site.yaml").write_text(text)
     with pytest.raises(SpecError, match=message):
         read_policy(tmp_path / "site.yaml")
+
+
+def test_a_policy_allows_numbers_exactly_as_they_were_typed(tmp_path):
+    (tmp_path / "site.yaml").write_text(f"{HEAD}spec: {{parameters: {{hidden: [32, 007, 1.10]}}}}")
+    assert list(read_policy(tmp_path / "site.yaml").parameters["hidden"]) == ["32", "007", "1.10"]
 
 
 def written(folder, count=3):
