@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from tests.network_policies import Json, Peer, admits
 TABLE = Path("/proc/net/nf_conntrack")
 # The source of the reply is the pod behind a Service. Policies apply to that address and port.
 _ENTRY = re.compile(r" (tcp|udp) .*? src=(\S+) .* src=(\S+) dst=\S+ sport=(\d+)")
+_WATCH_PODS = "/api/v1/pods?watch=true&resourceVersion=0"
 _SECONDS = 0.5
 """The kernel keeps an entry for at least ten seconds after its connection has been closed."""
 
@@ -43,7 +45,6 @@ class Connection:
 def recorded(kubectl: Any, namespaces: set[str]) -> Iterator[list[Connection]]:
     """After the block, the list has the connections from and to the pods of these namespaces."""
     entries: set[tuple[str, ...]] = set()
-    peers: dict[str, Peer] = {}
     stop = threading.Event()
 
     def record() -> None:
@@ -51,10 +52,9 @@ def recorded(kubectl: Any, namespaces: set[str]) -> Iterator[list[Connection]]:
         while not is_last:
             is_last = stop.wait(_SECONDS)
             entries.update(_ENTRY.findall(TABLE.read_text()))
-            peers.update((peer.address, peer) for peer in _peers(kubectl))
 
     connections: list[Connection] = []
-    with ThreadPoolExecutor(1) as thread:
+    with _watched_peers(kubectl) as peers, ThreadPoolExecutor(1) as thread:
         recording = thread.submit(record)
         try:
             yield connections
@@ -67,9 +67,22 @@ def recorded(kubectl: Any, namespaces: set[str]) -> Iterator[list[Connection]]:
             connections.append(Connection(source, target, int(port), protocol.upper()))
 
 
-def _peers(kubectl: Any) -> Iterator[Peer]:
-    for pod in json.loads(kubectl("get", "pods", "-A", "-o", "json"))["items"]:
+@contextmanager
+def _watched_peers(kubectl: Any) -> Iterator[dict[str, Peer]]:
+    """After the block, the pods and the node by address. Polling could miss the address of a short-lived pod."""
+    command = [kubectl.executable, f"--kubeconfig={kubectl.kubeconfig}", "get", "--raw", _WATCH_PODS]
+    peers: dict[str, Peer] = {}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as watch, ThreadPoolExecutor(1) as thread:
+        output = thread.submit(watch.communicate)
+        try:
+            yield peers
+        finally:
+            watch.terminate()
+    # The last line is empty or incomplete.
+    for line in output.result()[0].split("\n")[:-1]:
+        pod = json.loads(line)["object"]
+        assert pod["kind"] == "Pod", f"the watch has failed: {pod}"
         meta, status = pod["metadata"], pod["status"]
-        if "podIP" in status:
-            yield Peer(status["podIP"], meta["namespace"], meta.get("labels", {}), meta["name"])
-            yield Peer(status["hostIP"], name="node")
+        if address := status.get("podIP"):
+            peers[address] = Peer(address, meta["namespace"], meta.get("labels", {}), meta["name"])
+            peers[status["hostIP"]] = Peer(status["hostIP"], name="node")
