@@ -32,7 +32,7 @@ def test_a_federation_goes_on_from_an_archive(
     first["spec"]["learner"]["partitions"] = 3
     first["spec"]["selection"] = {"minLearners": 1}
     run(first)
-    lab.until("the second round", lambda: lab.status("kept").get("currentRound", 0) >= 2)
+    lab.until("two rounds are committed", lambda: lab.status("kept").get("currentRound", 0) > 2)
     file = tmp_path / "kept.tar"
     metisfl(kubeconfig, lab.namespace, "export", "kept", "-o", str(file))
     manifest, _ = verify(file)
@@ -55,7 +55,7 @@ def test_a_federation_goes_on_from_an_archive(
     try:
         run(second)
         goal = manifest.version + 1
-        lab.until("the next round", lambda: lab.status("again").get("currentRound", 0) >= goal)
+        lab.until("the next round is committed", lambda: lab.status("again").get("currentRound", 0) > goal)
         numbers = [entry.number for entry in lab.rounds("again")]
         assert numbers[:goal] == list(range(1, goal + 1)), "the rounds of before are there"
         metisfl(kubeconfig, lab.namespace, "export", "again", "-o", str(tmp_path / "again.tar"))
