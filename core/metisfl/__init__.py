@@ -1,4 +1,4 @@
-"""Code that all components share, such as the Federation object and the wire format.
+"""This package has the code that all components share, such as the Federation object and the wire format.
 
 `metisfl.run` runs a federation from Python, `metisfl.submit` does so in a cluster, `metisfl.simulate` simulates one,
 and `metisfl.read_model` reads a trained model.

@@ -157,12 +157,12 @@ class LearnerVariable(Variable):
     ENTRYPOINT = "METISFL_ENTRYPOINT", "learner class to run, as `module:Class`", _REQUIRED
     COMMAND = "METISFL_COMMAND", "JSON list: the program and arguments that start a [script](../learners/scripts.md)"
     COMMAND_DIR = "METISFL_COMMAND_DIR", "directory in which that command runs", "the current directory"
-    EXCHANGE_DIR = "METISFL_EXCHANGE_DIR", "set by the learner for its script: the directory that both share"
+    EXCHANGE_DIR = "METISFL_EXCHANGE_DIR", "set by the learner for its script: the directory that they share"
     GROUP = "METISFL_LEARNER_GROUP", "name of the learner group", _REQUIRED
     ORDINAL = (
         "METISFL_LEARNER_ORDINAL",
         "number of the learner in its group, from 0",
-        "the number at the end of `METISFL_POD_NAME`; with TLS and without that, the controller chooses",
+        "the number at the end of `METISFL_POD_NAME`; without such a number, the controller chooses if TLS is on",
     )
     POD_NAME = "METISFL_POD_NAME", "name of the learner's pod"
     INSTANCE = "METISFL_INSTANCE", "UID of the pod, for groups whose pods the operator announces to the controller"
@@ -307,7 +307,7 @@ class LearnerVariable(Variable):
         "METISFL_FIXED_SEEDS",
         "`true`: [seed global generators](../privacy/overview.md#random-numbers) from the round and the "
         "partition, so that "
-        "training is reproducible, also for the controller. `metisfl run` sets this, and the operator does with "
+        "training is reproducible, even by the controller. `metisfl run` sets this, and the operator does with "
         "`aggregation.deterministic` or `training.seed`",
         "`false`",
     )

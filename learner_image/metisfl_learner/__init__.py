@@ -1,4 +1,4 @@
-"""The learner: trains next to the data, and connects to the controller."""
+"""This package implements the learner, the process that trains on a site's data and connects to the controller."""
 
 from __future__ import annotations
 

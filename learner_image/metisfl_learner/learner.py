@@ -45,14 +45,15 @@ Weights = Mapping[str, Array]
 
 
 class TaskCancelled(BaseException):
-    """The controller does not need this task's result any more. Do not catch it.
+    """Raised in your code when the controller no longer needs the task's result. Do not catch this exception.
 
-    It is not an Exception, so that `except Exception` in a learner's code does not catch it.
+    It does not derive from Exception, so that `except Exception` in a learner's code does not catch it.
 
     If the code has not returned 20 seconds after its task was cancelled, the log shows its stack, and the federation
     continues without this learner. After half an hour (parameter `cancelSeconds`), the learner ends with exit status 7.
     If the task had already run for longer than that, the learner waits for as long as it had run. Code that holds
-    Python's global interpreter lock also stops the heartbeats, and such a process has to be killed.
+    Python's global interpreter lock also stops the learner's heartbeats to the controller. Such a process has to be
+    killed.
     """
 
 
@@ -60,25 +61,26 @@ class Capability(StrEnum):
     """Optional training features that a learner's code can support, and that `spec` may require."""
 
     PROXIMAL_TERM = "ProximalTerm"
-    """Training with `TrainingTask.proximal_mu`."""
+    """The learner can train with `TrainingTask.proximal_mu`."""
 
     CONTROL_VARIATES = "ControlVariates"
-    """Training with `TrainingTask.correction`."""
+    """The learner can train with `TrainingTask.correction`."""
 
     PRIVATE_TRAINING = "PrivateTraining"
-    """Training with `TrainingTask.privacy`."""
+    """The learner can train with `TrainingTask.privacy`."""
 
     SHARED_NOISE = "SharedNoise"
-    """Training with `TrainingTask.privacy` when its `is_shared` is true."""
+    """The learner can train with `TrainingTask.privacy` when its `is_shared` is true."""
 
 
 class ParameterError(ValueError):
-    """A parameter of the Federation is invalid for this learner."""
+    """Raised if a parameter of the Federation is invalid for this learner."""
 
 
 @dataclass(frozen=True)
 class PartitionPlace:
-    """The partition of the data set for this learner: `index` of 0 … `count` - 1."""
+    """Identifies this learner's part of the data set. There are `count` partitions, and `index` is between 0 and
+    `count` - 1."""
 
     index: int
     count: int
@@ -97,7 +99,7 @@ class Layouts:
 
 @dataclass(frozen=True)
 class LearnerContext:
-    """Information for a learner about its place in the federation."""
+    """Tells a learner about its place in the federation."""
 
     learner_id: str
     federation: str
@@ -110,7 +112,7 @@ class LearnerContext:
 
     logger: ContextLogger
     evaluator: bool = False
-    """The learner only evaluates, on the whole data set. It needs no training data."""
+    """True if the learner only evaluates, on the whole data set. Such a learner needs no training data."""
 
     federation_uid: str = ""
     """Distinguishes this federation from others with the same name."""
@@ -119,37 +121,42 @@ class LearnerContext:
     """Whether every training has differential privacy: see `TrainingTask.privacy`."""
 
     shared_noise: bool = field(default=False, kw_only=True)
-    """Whether learners share that noise: see `PrivateTraining.submit`."""
+    """Whether each learner adds only a share of the noise for differential privacy: see `PrivateTraining.submit`."""
 
     private_metrics: bool = field(default=False, kw_only=True)
     """Whether metrics have noise. `evaluate` must then return the sums of `PooledMetrics(["predictions"])`."""
 
     fixed_seeds: bool = field(default=False, kw_only=True)
-    """Whether adapters seed the global generators from the round and the partition, which the controller knows, so that
-    training is reproducible. Otherwise, the operating system seeds them."""
+    """If true, adapters seed the global random generators from the round and the partition, so that training is
+    reproducible. The controller knows both values. If false, the operating system seeds the generators."""
 
     seed: int | None = field(default=None, kw_only=True)
-    """`training.seed`, for generators of your own, such as JAX's keys. The global ones are seeded with it before the
-    constructor. None if it is not set, or without `fixed_seeds`."""
+    """The value of `training.seed`, for random generators of your own, such as JAX's keys. The global generators are
+    seeded with it before the learner's constructor runs. It is None if the field is not set, or if `fixed_seeds` is
+    false."""
 
     all_trainable: bool = field(default=False, kw_only=True)
-    """The federation's model has no `not_trainable` tensors, or there is no model yet and `plain_mean` is set."""
+    """True if the federation's model has no `not_trainable` tensors, or if there is no model yet and `plain_mean` is
+    set."""
 
     wrapped_name: str | None = field(default="", kw_only=True)
-    """If the federation's model has the prefixes of torch.compile or DataParallel: the name of one such tensor. None if
-    the controller is of a release that does not say."""
+    """torch.compile and DataParallel add prefixes to the names of tensors. If the federation's model has such names,
+    this is one of them. It is None if the controller's release is too old to report this."""
 
     frozen_scales: bool = field(default=True, kw_only=True)
-    """The scales of quantised weights are frozen. False in a federation that an earlier release has begun or runs."""
+    """Whether the scales of quantised weights count as frozen tensors. This is false if an earlier release started the
+    federation or is running it."""
 
     earlier_layout: bool = field(default=False, kw_only=True)
-    """For adapters: declare tensors as release 0.3 did, which found parameters by their names. It is set if the
-    controller has refused the layout of an adapter, and `layouts` says that the two differ."""
+    """If true, an adapter must declare its tensors as release 0.3 did, which recognised parameters by their names. It
+    is set if the controller has refused the adapter's declaration, and `layouts` shows that release 0.3 would have
+    declared the tensors differently."""
 
     layouts: Layouts = field(default_factory=Layouts, repr=False, compare=False, kw_only=True)
 
     plain_mean: bool = field(default=False, kw_only=True)
-    """Every version is a mean of the learners' models, so `not_trainable` has no effect on it."""
+    """True if every version of the global model is a plain mean of the learners' models. `not_trainable` then has no
+    effect on the global model."""
 
     warnings: PendingWarnings = field(default_factory=PendingWarnings, repr=False, compare=False, kw_only=True)
     timeline: Timeline = field(default_factory=Timeline, repr=False, compare=False, kw_only=True)
@@ -171,26 +178,29 @@ class LearnerContext:
         """Read the columns of `spec.table` by their names, and prepare them for a model (docs/tables/columns.md).
 
         `source`: the path of a file in a supported format, such as CSV, Excel or Parquet, or a pandas DataFrame.
-        `held_out`: the fraction of the rows that become `test`. The default is 0.2. A row stays on its side when
-        other rows change. An evaluator with a file of its own gets all rows as `test` (docs/tables/statistics.md).
+        `held_out`: the fraction of the rows that become `test`. The default is 0.2. A row never moves between `train`
+        and `test` because other rows have changed. An evaluator with a file of its own gets all rows as `test`
+        (docs/tables/statistics.md).
         `fold`: instead of `held_out`, a pair (k, n) that holds out part k of n, counted from 0.
         `divide`: all learners read the same table, and each keeps about an equal share of its rows, chosen by
         `partition`. Equal rows go to the same learner, and so do the rows of one `table.person`.
         `options`: how the file is written, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`. Parameters
         such as `table.decimal` and `table.missing.chol` override them.
 
-        Call it in the constructor. While the statistics of all sites are not known, it ends the constructor, which is
-        called again later. So read the table first, and do not catch BaseException.
+        Call this method in your learner's constructor. If the column statistics of all sites are not known yet, the
+        method interrupts the constructor with an exception, and the constructor is called again later. So read the
+        table before you do any other work, and do not catch BaseException.
 
-        A large table is read in up to four threads, and in no more than parameter `threads`, or else OMP_NUM_THREADS.
+        A large table is read in up to four threads. The parameter `threads` can lower this number. If that parameter is
+        not set, OMP_NUM_THREADS is the limit.
 
-        Unless parameter `table.evaluateOn` is set, the source decides which rows an evaluator uses. With `fold`, it
-        uses that fold. It uses all rows if its group's parameters name a path that no training group has, and the
-        held-out rows if it reads the same file as a training group. In the remaining cases, it warns with
+        Unless parameter `table.evaluateOn` is set, the source decides which rows an evaluator uses. With `fold`, the
+        evaluator uses that fold. It uses all rows if its group's parameters name a path that no training group has, and
+        the held-out rows if it reads the same file as a training group. In the remaining cases, it warns with
         `EvaluatorRows`: it uses all rows of a path that its site sets with `metisfl join -p`, and the held-out rows of
         any other source, such as a DataFrame.
 
-        Raises ValueError with row and column if the table does not match the declaration.
+        Raises ValueError if the table does not match `spec.table`. The message names the row and the column.
         """
         limit_threads(self.threads if "threads" in self.parameters else None)
         parameters = with_prefix(self.parameters, PREFIX)
@@ -206,8 +216,9 @@ class LearnerContext:
         ignore it.
 
         `train`, `test`: the person's id (a number or a string) for each training example and each held-out example, in
-        their order. No id may be in both. The ids stay at the site. Call it in the constructor. With `table.person`,
-        that is not needed if an adapter gets `table.train` and `table.test` unchanged.
+        their order. No id may be in both `train` and `test`. The ids stay at the site. Call this method in your
+        learner's constructor. With `table.person`, the call is not needed if an adapter gets `table.train` and
+        `table.test` unchanged.
         """
         self.person_ids.declare(train, test)
 
@@ -226,7 +237,7 @@ class LearnerContext:
             self.logger.warning("%s", f"{message} ({private})" if private else message)
 
     def integer(self, name: str, default: int) -> int:
-        """A parameter as int. Raises ParameterError if it is not one."""
+        """Return the parameter `name` as an int. Raises ParameterError if its value is not an integer."""
         text = self.parameters.get(name)
         try:
             return default if text is None else int(text)
@@ -234,7 +245,7 @@ class LearnerContext:
             raise ParameterError(f"parameter {name} is '{text}'; it must be a whole number") from None
 
     def number(self, name: str, default: float) -> float:
-        """A parameter as float. Raises ParameterError if it is not a finite number."""
+        """Return the parameter `name` as a float. Raises ParameterError if it is not a finite number."""
         text = self.parameters.get(name)
         try:
             value = default if text is None else float(text)
@@ -292,32 +303,33 @@ class TrainingTask:
     """A training task with the settings of `spec.training`.
 
     With differential privacy for persons, `batches` yields the rows of the sampled persons, and `privacy.noisy_mean`
-    takes their gradients in that order. If you clip them yourself, `privacy.units(batch)` returns the rows of each
-    person. A loop that does not ask for them sends no update.
+    takes their gradients in that order. If you clip the gradients yourself, call `privacy.units(batch)` to get the rows
+    of each person. If your loop never groups the rows by person, the learner sends no update.
     """
 
     round: int
     epochs: int
-    """Number of passes over the training examples. If `steps` is set, the number of passes that these take, rounded
-    up."""
+    """Number of passes over the training examples. If `steps` is set, this is the number of passes that those steps
+    take, rounded up."""
 
     batch_size: int
     learning_rate: float
     seed: int
-    """The same for all learners in a round, and different in each round and for each `training.seed`."""
+    """A random seed that is the same for all learners in a round, and different in each round and for each
+    `training.seed`."""
 
     steps: int | None = None
-    """Number of batches to train on, however many epochs that takes. None: train for `epochs`."""
+    """Number of batches to train on, however many epochs that takes. If it is None, train for `epochs` epochs."""
 
     proximal_mu: float = 0.0
     """FedProx (Li et al. 2018, arXiv 1812.06127): add proximal_mu / 2 · |w − w_received|² to the loss, and so
     proximal_mu · (w − w_received) to its gradient. Above 0 only for learners with Capability.PROXIMAL_TERM."""
 
     correction: Mapping[str, Array] | None = None
-    """SCAFFOLD (arXiv 1910.06378): c − c_i. After every step of the optimiser, subtract learning_rate · correction from
-    the weights. Adding it to the gradient is the same with plain SGD, but diverges with momentum or Adam. One array for
-    each trainable floating-point tensor, in its shape, float32 or float64. Only set for learners with
-    Capability.CONTROL_VARIATES."""
+    """SCAFFOLD's correction c − c_i, the global control variate minus this learner's (arXiv 1910.06378). After every
+    step of the optimiser, subtract learning_rate · correction from the weights. Adding the correction to the gradient
+    instead is equivalent with plain SGD, but diverges with momentum or Adam. Each trainable floating-point tensor has
+    one float32 or float64 array of the same shape. Only set for learners with Capability.CONTROL_VARIATES."""
 
     progress: Progress = field(default_factory=Progress)
 
@@ -326,10 +338,11 @@ class TrainingTask:
     Capability.PRIVATE_TRAINING."""
 
     privacy_plan: pb.PrivacyPlan | None = field(default=None, kw_only=True, repr=False)
-    """For aggregators, which pass it on to their groups."""
+    """The controller's plan for spending the privacy budget. An aggregator passes it on to its group of learners."""
 
     usage: Usage | None = field(default=None, kw_only=True, repr=False, compare=False)
-    """For adapters: counts the rows of each step if the site's policy limits them. `batches` does that itself."""
+    """Adapters use this to count the rows of each step, if the site's policy sets limits on them. `batches` counts its
+    rows automatically."""
 
     @property
     def private_rng(self) -> PrivateRng:
@@ -343,22 +356,26 @@ class TrainingTask:
 
     @property
     def deadline(self) -> float | None:
-        """When `train` should be done for its upload to arrive in time, on the clock of `time.monotonic`; None if there
-        is no limit."""
+        """The `time.monotonic` value by which `train` should return, so that the upload arrives in time. It is None if
+        there is no limit."""
         return self.progress.deadline
 
     def report(self, fraction: float) -> None:
-        """Report the progress of training, 0 … 1. Raises TaskCancelled if the result is not needed any more."""
+        """Report the progress of training as a fraction from 0 to 1. Raises TaskCancelled if the result is not needed
+        any more."""
         if self.progress.cancelled:
             raise TaskCancelled
         self.progress.fraction = min(max(float(fraction), 0.0), 1.0)
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
-        """Indices into `examples` examples, batch by batch, until `steps` or all `epochs` are done. Each epoch has a
-        new order, and its last batch may be smaller. If it is below the `minBatchSize` of the site's policy, it is
-        merged with the one before. Reports progress before each batch, and so may raise TaskCancelled.
-        With `privacy`, batches are random samples instead, whose sizes vary and may be 0. With unit Person, they are
-        the rows of a sample of the persons, and `batch_size` and epochs count persons."""
+        """Yield the row indices of each batch, for a data set with `examples` rows, until `steps` or all `epochs` are
+        done. Each epoch has a new order, and its last batch may be smaller. If that batch is below the `minBatchSize`
+        of the site's policy, it is merged with the previous batch. The method reports progress before each batch, and
+        so may raise TaskCancelled.
+
+        With `privacy`, batches are random samples instead, whose sizes vary and may be 0. With unit Person, a batch has
+        the rows of a sample of the persons, and `batch_size` and epochs count persons.
+        """
         total = self.batch_count(examples)
         batches = self._endless(examples) if self.privacy is None else self.privacy.batches(examples)
         for number, batch in enumerate(islice(batches, total)):
@@ -368,17 +385,17 @@ class TrainingTask:
             yield batch
 
     def batch_count(self, examples: int) -> int:
-        """Number of batches in `batches(examples)`."""
+        """Return the number of batches in `batches(examples)`."""
         return self.steps or self.epochs * self.epoch_batches(examples)
 
     def epoch_batches(self, examples: int) -> int:
-        """Number of batches in one epoch of `batches(examples)`."""
+        """Return the number of batches in one epoch of `batches(examples)`."""
         whole, rest = divmod(self._units(examples), self.batch_size)
         merged = whole > 0 and self.usage is not None and rest < self.usage.min_batch_size
         return whole + (rest > 0 and not merged)
 
     def passes(self, examples: int) -> float:
-        """Number of epochs in `batches(examples)`. The last one may be incomplete."""
+        """Return the number of epochs in `batches(examples)`. The last epoch may be incomplete."""
         whole, rest = divmod(self.batch_count(examples), self.epoch_batches(examples))
         return whole + rest * self.batch_size / self._units(examples)
 
@@ -406,22 +423,24 @@ class TrainingResult:
     """Number of this learner's training examples, which is its weight in the average. At least 1."""
 
     batches: int | None = None
-    """Number of optimiser steps; by default that of `TrainingTask.batches` for `examples`."""
+    """Number of optimiser steps. The default assumes that you trained on all of `TrainingTask.batches(examples)`."""
 
     metrics: Mapping[str, float] = field(default_factory=dict)
     """Finite numbers by name, such as the training loss."""
 
     epochs: float | None = None
-    """Number of passes over the examples; by default that of `TrainingTask.batches` for `examples`."""
+    """Number of passes over the examples. The default assumes that you trained on all of
+    `TrainingTask.batches(examples)`."""
 
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
-    """As in `Evaluation`."""
+    """The number of examples behind each metric that covers only some of them, as in `Evaluation.metric_examples`."""
 
     privacy_spent: pb.PrivacySpent | None = field(default=None, kw_only=True, repr=False)
-    """For aggregators: what their groups have spent."""
+    """An aggregator sets this to the privacy budget that its group of learners has spent."""
 
     used_examples: int = field(default=0, kw_only=True, repr=False)
-    """For aggregators: the number of different examples in the steps of their groups; 0 if it is not known."""
+    """An aggregator sets this to the number of distinct examples that its group of learners trained on, or to 0 if that
+    is not known."""
 
 
 @dataclass(frozen=True)
@@ -435,15 +454,17 @@ class Evaluation:
     """Finite numbers by name. Names match [A-Za-z_][A-Za-z0-9_]*; spec.termination.targetMetric refers to them."""
 
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
-    """For metrics that were computed on only some of the examples: how many, which is then their weight."""
+    """If a metric was computed on only some of the examples, give their number here, under the metric's name. That
+    number is then the metric's weight."""
 
     sums: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
-    """For metrics that are not means over examples, such as F1: see `metisfl_learner.pooling`. The controller computes
-    them from the totals of all learners. Sums are not masked by secure aggregation."""
+    """The sums for metrics that are not means over examples, such as F1. Create them with `metisfl_learner.pooling`.
+    The controller computes these metrics from the totals of all learners. Sums are not masked by secure aggregation."""
 
 
 class Learner(ABC):
-    """Base class of learners. Subclass it, or use one of the adapters.
+    """This is the base class of all learners. Subclass it directly, or use an adapter for your framework, such as
+    `TorchLearner`.
 
     An instance is created after the controller has sent the learner's parameters and its partition of the data. All
     methods are called in the same thread, one after the other. If `train` or `evaluate` raises an exception other than
@@ -451,19 +472,21 @@ class Learner(ABC):
 
     The constructor and `initial_weights` may take up to an hour.
 
-    The state directory has two checkpoints of what adapters, codecs and SCAFFOLD keep between rounds: the newest one,
-    and the one from before that round. With protocol Asynchronous, it has three.
+    Adapters, codecs and SCAFFOLD keep state between rounds. The learner's state directory holds two checkpoints of this
+    state: one from after the latest round, and one from before that round. With protocol Asynchronous, it holds three
+    checkpoints.
 
-    - If an update is late or lost, the learner continues with the state after that training. The control variate and
-      TopK's residual change only if the update was accepted.
+    - If an update is late or lost, the learner continues with the state after that training. SCAFFOLD's control
+      variate, and the changes that the codec TopK has not sent yet, are updated only if the update was accepted.
     - If the federation is restored from an archive, a site that still has its state directory continues with a copy of
       its state. Control variates start at zero.
-    - If the federation returns to a round before both checkpoints, the learner takes the personal tensors and the
-      baseline from the older one. It resets all other state, and warns with `LearnerStateAhead`.
+    - If the federation returns to a round before both checkpoints, the learner takes its personal tensors (those that
+      stay at the site) and its local baseline model from the older checkpoint. It resets all other state, and warns
+      with `LearnerStateAhead`.
     """
 
     framework: ClassVar[str] = "numpy"
-    """For display."""
+    """The name of the learner's ML framework, which is used only for display."""
 
     supports: ClassVar[Collection[Capability]] = ()
     """Optional features that `train` supports. The controller refuses a learner without a feature that `spec`
@@ -480,21 +503,21 @@ class Learner(ABC):
     """Names of tensors that belong to the model but are not trained, such as running means."""
 
     ties: Mapping[str, str] = MappingProxyType({})
-    """Additional names of tensors, as in models with tied weights: from the additional name to the first one. These
+    """For models with tied weights, this maps each additional name of a tensor to the tensor's first name. These
     tensors are only sent once, if the releases of all learners support that. `train` and `evaluate` get both names."""
 
     input_names: Mapping[str, Any] = MappingProxyType({})
     """What the positions of the model's inputs and outputs mean: lists of names in the model's order, such as
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
-    learner whose list differs from the federation's. It gets columns and classes as text, and other lists hashed.
-    TorchLearner and LightningLearner declare the class names of a torchvision or Hugging Face data set, unless some
-    tensors are personal. TransformersLearner declares the model's labels and the tokenizer's vocabulary. JaxLearner and
-    KerasLearner declare the columns of data frames, and the latter also a data set's `class_names` and the vocabularies
-    of its layers. For SklearnLearner, see its description."""
+    learner whose list differs from the federation's. The controller receives columns and classes as text, and other
+    lists only as hashes. TorchLearner and LightningLearner declare the class names of a torchvision or Hugging Face
+    data set, unless some tensors are personal. TransformersLearner declares the model's labels and the tokenizer's
+    vocabulary. JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also declares a data set's
+    `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True
-    """False if `initial_weights` returns weights that were trained on this learner's data. They then only describe the
-    layout, and are never sent as version 0."""
+    """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only
+    to find the names, shapes and dtypes of the tensors, and are never sent as the initial global model."""
 
     def __init__(self, context: LearnerContext) -> None:
         self.context = context
@@ -505,30 +528,33 @@ class Learner(ABC):
         tensors. The first learner's weights become version 0 of the global model."""
 
     def train_labels(self) -> Any:
-        """The class of each training example, for `metisfl partitions`; None if they have none. Optional."""
+        """Return the class of each training example, or None if the examples have no classes. `metisfl partitions`
+        shows these classes. You do not have to implement this method."""
         return None
 
     def example_sets(self) -> tuple[Any, Any]:
-        """The training examples and the held-out ones: tuples of arrays, data sets, DataLoaders, or None. Optional.
+        """Return the training examples and the held-out examples, each as a tuple of arrays, a data set, a DataLoader
+        or None. You do not have to implement this method.
 
-        They are compared with each other, across restarts, and between the learners of a local run
-        (docs/learners/checks.md). Adapters return the data that they were given.
+        To detect a faulty split of the data, the two sets are compared with each other, across restarts, and between
+        the learners of a local run (docs/learners/checks.md). Adapters return the data that they were given.
         """
         return None, None
 
     def check_one_batch(self) -> None:  # noqa: B027 - there is nothing to check by default
-        """Raise if the data cannot be used with the model. It is called once, before the first task, and must change
-        nothing. Adapters, which have the training loop, try a few examples; other learners do nothing here."""
+        """Raise an exception if the data cannot be used with the model. This method is called once, before the first
+        task, and must change nothing. Adapters, which have the training loop, try a few examples; other learners do
+        nothing here."""
 
     def frozen_weights(self) -> Weights:
-        """Tensors that never change, such as a pretrained model of which only an adapter is trained. They are sent
-        once, belong to the final model, and are not part of `initial_weights` and the weights in `train`. Arrays
-        may be views of the learner's own memory."""
+        """Return the tensors that never change, such as the pretrained base model in LoRA fine-tuning. They are sent
+        once, belong to the final model, and are not part of `initial_weights` and the weights in `train`. Arrays may be
+        views of the learner's own memory."""
         return {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
-        """Use the federation's frozen tensors from now on. Only called if they differ from this learner's. `weights`
-        are read-only memory maps of a file: copy them."""
+        """Use the federation's frozen tensors from now on. This method is called only if they differ from the learner's
+        own frozen tensors. `weights` are read-only memory maps of a file: copy them."""
         raise NotImplementedError(f"{type(self).__name__} has frozen_weights() and no load_frozen_weights()")
 
     @abstractmethod
@@ -541,8 +567,8 @@ class Learner(ABC):
         """
 
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        """Like `train`, but the caller copies the result before it calls any other method. Override it to return views
-        of the model's own memory."""
+        """Train as `train` does. The caller copies the result before it calls any other method, so you can override
+        this method to save a copy by returning views of the model's own memory."""
         return self.train(weights, task)
 
     @abstractmethod
@@ -550,26 +576,30 @@ class Learner(ABC):
         """Evaluate the given model on this learner's held-out data. `weights` are read-only."""
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
-        """Called instead of `evaluate` if `train` gets the same model next. Override it to share work between them."""
+        """This method is called instead of `evaluate` if `train` gets the same model next. Override it to share work
+        between evaluation and training."""
         return self.evaluate(weights)
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
-        """Called instead of `evaluate` in a task without training. Override it to use the task's deadline or
-        cancellation."""
+        """This method is called instead of `evaluate` in a task without training. Override it to use the task's
+        deadline or cancellation."""
         return self.evaluate(weights)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
-        """Write a trained model to the empty `folder` in the format of its framework, for `metisfl model export`.
-        Optional. The federation's frozen tensors have been loaded before. `merge`: merge adapters into their base."""
+        """Write a trained model to the empty `folder` in the format of its framework, for `metisfl model export`. You
+        do not have to implement this method. The federation's frozen tensors are already loaded when it is called. If
+        `merge` is true, merge fine-tuning adapters such as LoRA into their base model."""
         raise NotImplementedError(f"{type(self).__name__} does not define export_model(weights, folder, *, merge)")
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
-        """Called once the federation has ended, before the process ends. `reason` begins with Complete or Failed."""
+        """This method is called after the federation has ended, and before the process exits. `reason` begins with
+        Complete or Failed."""
 
 
 class Reusable(ABC):
-    """A second base class for a learner that a simulation may keep across clients, instead of creating one for each
-    task. The constructor makes what all clients have in common, and `load_client` the rest:
+    """Add this as a second base class to let a simulation reuse one instance of your learner for many clients, instead
+    of creating an instance for each task. The constructor sets up what all clients have in common, and `load_client`
+    loads what belongs to one client:
 
         class Client(TorchLearner, Reusable):
             def __init__(self, context):
@@ -578,31 +608,33 @@ class Reusable(ABC):
             def load_client(self):
                 self.set_examples(*examples_of(self.context.partition.index))
 
-    The class also works in runs, where `load_client` is called once, after the constructor.
+    Such a learner also works outside of simulations, where `load_client` is called once, after the constructor.
 
-    A worker keeps one instance for each group. Before each task, it returns the instance and all that it refers to
-    (attributes, parameters, buffers, gradients, hooks, generators) to the state after the constructor, and calls
-    `load_client`. So the results are those of new instances. The worker has a copy of all tensors and writable arrays
-    of the instance, and restores them for each task, so do not keep a large data set in an attribute that the
-    constructor sets.
+    Each worker process of the simulation keeps one instance for each learner group. Before each task, the worker resets
+    the instance and all that it refers to (attributes, parameters, buffers, gradients, hooks, generators) to the state
+    after the constructor, and calls `load_client`. The results are therefore the same as with a new instance for each
+    task. The worker has a copy of all tensors and writable arrays of the instance, and restores them for each task, so
+    do not keep a large data set in an attribute that the constructor sets.
 
     Global variables and attributes of classes are not reset. Set those that differ between groups in `load_client`, and
-    do not use the learner or its model as the key of a cache, because all clients have the same one. In `load_client`,
-    the global generators of Python, NumPy and PyTorch's CPU continue from the constructor if it or `training.seed`
-    seeds them. Otherwise, they are seeded with the partition. Before `train` and `evaluate`, they are always seeded
-    again, also in runs: see `LearnerContext.fixed_seeds`.
+    do not use the learner or its model as the key of a cache, because all clients share these objects.
+
+    If the constructor or `training.seed` seeds the global random generators of Python, NumPy and PyTorch (CPU),
+    `load_client` finds them as the constructor left them. Otherwise, they are seeded from the client's partition.
+    Before `train` and `evaluate`, they are always seeded again, even outside of simulations: see
+    `LearnerContext.fixed_seeds`.
 
     In these cases, the simulation creates an instance for each task, and warns with `LearnerNotKept`:
 
     - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
     - Two new instances differ in more than the weights that the federation replaces, as with an unseeded generator.
     - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
-      one of another framework than NumPy and PyTorch.
-    - It or such an object has a method with `functools.cache` or `lru_cache`.
+      an object of a framework other than NumPy and PyTorch.
+    - The instance, or an object that it refers to, has a method with `functools.cache` or `lru_cache`.
     - A task has made a change that cannot be undone, such as `resize` of an array.
     """
 
     @abstractmethod
     def load_client(self) -> None:
-        """Do all that depends on the client in `self.context`. With TorchLearner and NumpyLearner, call `set_examples`.
-        Other learners set `train_examples` and `test_examples`."""
+        """Load everything that is specific to the client that `self.context` describes. With TorchLearner and
+        NumpyLearner, call `set_examples`. Other learners set `train_examples` and `test_examples`."""

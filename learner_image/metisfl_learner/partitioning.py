@@ -1,10 +1,10 @@
-"""Divides a data set among learners. The result is deterministic: every learner computes the same division, and uses
-its own partition.
+"""This module divides a data set among learners. The result is deterministic: every learner computes the same division,
+and uses its own partition.
 
 All functions return sorted indices into the data set. Random numbers come from `numpy.random.RandomState`, whose
 streams never change between versions of NumPy (NEP 19), so that learners with different versions agree.
 
-The last few divisions are kept, so a process that creates thousands of learners divides the data once.
+The last few divisions are cached, so a process that creates thousands of learners divides the data once.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _KEPT = 4
 
 
 class PartitionError(ValueError):
-    """The data set cannot be divided in this way."""
+    """Raised if the data set cannot be divided as requested."""
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,8 @@ def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> S
     """Hold out a stratified test set. Do this before partitioning, so that no learner trains on it.
 
     `labels`: the class of each example. The test set has round(fraction × examples) examples. Each class has its
-    proportional share, rounded up or down (largest remainder method). Raises PartitionError if one side would be empty.
+    proportional share, rounded up or down (largest remainder method). Raises PartitionError if the training set or the
+    test set would be empty.
     """
     members = _members(_Values.of(labels, "labels"))
     total = sum(len(m) for m in members)
@@ -58,7 +59,8 @@ def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> S
 
 
 def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[float] | None = None) -> Indices:
-    """Partition `index` of `count` of a shuffled data set: all learners' data have the same distribution.
+    """Shuffle a data set, divide it into `count` partitions, and return partition `index`. All learners' data have the
+    same distribution.
 
     Partitions have equal sizes, or sizes proportional to `weights`, one for each learner. Raises PartitionError if a
     partition would be empty.
@@ -71,11 +73,11 @@ def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[
 
 
 def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int = 0, minimum: int = 1) -> Indices:
-    """Partition `index` of `count` of a shuffled data set, with sizes drawn from Dirichlet(alpha): all learners' data
-    have the same distribution, but some learners have much more data than others.
+    """Shuffle a data set, divide it into `count` partitions with sizes drawn from Dirichlet(alpha), and return
+    partition `index`. All learners' data have the same distribution, but some learners have much more data than others.
 
     With a small `alpha`, sizes differ a lot; with a large one, they are nearly equal (quantity skew in Li et al. 2022,
-    arXiv 2102.02079). Every partition has at least `minimum` examples, which are taken from the largest ones if
+    arXiv 2102.02079). Every partition has at least `minimum` examples, which are taken from the largest partitions if
     necessary. Raises PartitionError if there are fewer than count × minimum examples.
     """
     _check_partition(index, count, examples)
@@ -84,11 +86,12 @@ def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int =
 
 
 def by_column(column: ArrayLike, index: int, count: int) -> Indices:
-    """Partition `index` of `count` by a column of the data, such as the site or the writer: examples with the same
-    value belong to the same learner.
+    """Divide a data set into `count` partitions by a column, such as the site or the writer, and return partition
+    `index`. Examples with the same value belong to the same learner.
 
     `column`: the value of each example. If there are as many values as learners, learner i gets value i in sorted
-    order. If there are more, each learner gets several consecutive ones. Raises PartitionError if there are fewer.
+    order. If there are more values, each learner gets several consecutive values. Raises PartitionError if there are
+    fewer distinct values than learners.
     """
     members = _members(_Values.of(column, "column"))
     if len(members) < count:
@@ -99,13 +102,13 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
 
 
 def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int = 0, minimum: int = 1) -> Indices:
-    """Partition `index` of `count` with skewed classes: each class is divided in proportions drawn from
-    Dirichlet(alpha).
+    """Divide a data set into `count` partitions with skewed classes, and return partition `index`. Each class is
+    divided in proportions drawn from Dirichlet(alpha).
 
-    With a small `alpha`, each learner has few classes, and sizes differ a lot; a large one approaches IID (Hsu, Qi and
-    Brown 2019, arXiv 1909.06335; Yurochkin et al. 2019, arXiv 1905.12022). The proportions are drawn again until every
-    partition has at least `minimum` examples. If that does not succeed, examples are taken from the largest partitions.
-    Raises PartitionError if there are fewer than count × minimum examples.
+    With a small `alpha`, each learner has few classes, and sizes differ a lot. With a large `alpha`, the division
+    approaches IID (Hsu, Qi and Brown 2019, arXiv 1909.06335; Yurochkin et al. 2019, arXiv 1905.12022). The proportions
+    are drawn again until every partition has at least `minimum` examples. If that does not succeed, examples are taken
+    from the largest partitions. Raises PartitionError if there are fewer than count × minimum examples.
     """
     values = _Values.of(labels, "labels")
     _check_partition(index, count, values.array.size)

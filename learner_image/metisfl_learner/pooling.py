@@ -1,4 +1,5 @@
-"""Creates the sums of pooled metrics from predictions, for `Evaluation.sums`.
+"""A pooled metric, such as F1, is computed by the controller over the examples of all sites, from sums that each site
+sends. This module creates these sums from predictions, for `Evaluation.sums`.
 
 For example:
 
@@ -7,8 +8,9 @@ For example:
     return Evaluation(len(targets), {"loss": loss}, sums=metrics.sums)
 
 Adapters leave out labels that the loss ignores, and negative class indices. Class and sample weights do not apply, but
-Keras leaves out targets with a weight of 0. scikit-learn has no `perplexity`. Scores in the same bin count as ties in
-`auc`, so it is inexact while a model gives all examples nearly the same score.
+Keras leaves out targets with a weight of 0. The scikit-learn adapter does not support `perplexity`. `auc` is computed
+from a histogram of the scores, and scores in the same bin count as ties. So `auc` is inexact while a model gives all
+examples nearly the same score.
 
 If an adapter asks for the model's outputs, return boolean decisions such as `logits > 0` for a single output or several
 labels. `auc` needs a logit for each class, so for a single logit `z`, return the two columns 0 and `z`.
@@ -42,8 +44,9 @@ def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
 
 
 class PooledMetrics:
-    """The sums of one evaluation. Call the `add_…` methods once, or for each batch. Each ignores the metrics that it
-    cannot compute. All raise ValueError for unknown names, and for arrays that do not fit."""
+    """Collects the sums of one evaluation. Call the `add_…` methods once with all examples, or once for each batch.
+    Each method ignores the metrics that it cannot compute. The class raises ValueError for unknown names, and for
+    arrays that do not fit."""
 
     def __init__(self, names: Iterable[str]) -> None:
         self.names = [names] if isinstance(names, str) else list(names)
@@ -55,7 +58,7 @@ class PooledMetrics:
 
     @property
     def sums(self) -> Mapping[str, Sums]:
-        """By the metrics' names. Raises ValueError if nothing was added for one of them."""
+        """The collected sums, by metric name. Raises ValueError if nothing was added for one of the metrics."""
         if self._survival:  # Pairs reach across batches, so they are counted at the end.
             times, events, risks = np.concatenate(self._survival).T
             self._sums[C_INDEX] = sums_of(C_INDEX, [*count_pairs(times, events.astype(np.int64), risks), events.sum()])
@@ -80,7 +83,8 @@ class PooledMetrics:
         return "rmse" in self.names or "r2" in self.names
 
     def add_classes(self, targets: Any, predicted: Any, classes: int) -> None:
-        """For precision, recall, f1 and confusion_matrix. `targets` and `predicted`: numbers from 0 to `classes` - 1.
+        """Add predicted classes, for precision, recall, f1 and confusion_matrix. `targets` and `predicted` are class
+        indices from 0 to `classes` - 1.
 
         With two classes, the metrics are those of class 1. With more, they are unweighted means over the classes,
         scikit-learn's `average="macro"`.
@@ -99,8 +103,8 @@ class PooledMetrics:
         self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
 
     def add_decisions(self, targets: Any, predicted: Any) -> None:
-        """As `add_classes`, for yes-or-no decisions, 0 or 1, of shape (examples,) or, with several labels, (examples,
-        labels). Several labels have no confusion matrix."""
+        """Add yes-or-no decisions (0 or 1), for the same metrics as `add_classes`. The arrays have the shape
+        (examples,), or (examples, labels) for a multi-label model. A multi-label model gets no confusion matrix."""
         if np.ndim(predicted) > 2:
             raise ValueError(f"decisions have shape {np.shape(predicted)}; reshape them to (examples, labels)")
         targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
@@ -111,26 +115,29 @@ class PooledMetrics:
             self._add(name, lambda: np.sum([targets & predicted, targets, predicted], axis=1))
 
     def add_logits(self, targets: Any, logits: Any) -> None:
-        """For auc and calibration. `targets`: 0 or 1. `logits`: the log-odds of 1. Shape (examples,) or, with several
-        labels or one column for each class, (examples, columns); the metric is then the mean over the columns."""
+        """Add logits, for auc and calibration. `targets` are 0 or 1, and `logits` are the log-odds of class 1. The
+        arrays have the shape (examples,). With several labels, or one column for each class, they have the shape
+        (examples, columns), and the metric is the mean over the columns."""
         self.add_scores(targets, logits)
         if CALIBRATION in self.names:
             with np.errstate(over="ignore"):
                 self.add_risks(targets, 1 / (1 + np.exp(-np.asarray(logits, np.float64))))
 
     def add_scores(self, targets: Any, scores: Any) -> None:
-        """As `add_logits`, but only for auc: for scores that rank examples but are not log-odds, such as margins."""
+        """Add scores that rank the examples but are not log-odds, such as margins. They count only for auc. The shapes
+        are the same as for `add_logits`."""
         if self._predictions is not None and (pair := np.hstack(_columns(targets, scores))).shape[1] == 2:
             self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
 
     def add_risks(self, targets: Any, risks: Any) -> None:
-        """As `add_probabilities`, but only for calibration."""
+        """Add predicted probabilities as `add_probabilities` does, but use them only for calibration."""
         self._add_columns(CALIBRATION, calibration.sums_of, targets, _probabilities(risks))
 
     def add_class_logits(self, targets: Any, logits: Any) -> None:
-        """As `add_logits`, for each class against the rest. `targets`: the class indices. `logits`: shape (examples,
-        classes), before softmax; logarithms of probabilities will do."""
+        """Add the logits of a multi-class model, for auc and calibration of each class against the rest. `targets` are
+        class indices. `logits` are the outputs before softmax, with the shape (examples, classes). You can also pass
+        log-probabilities."""
         if self.needs_scores:
             values = np.asarray(logits, np.float64)
             # With two classes, both have the same AUC.
@@ -141,7 +148,8 @@ class PooledMetrics:
             self.add_logits(np.reshape(targets, (-1, 1)) == classes, np.transpose(odds))
 
     def add_probabilities(self, targets: Any, probabilities: Any) -> None:
-        """As `add_logits`, but takes the predicted probability of class 1 instead of its log-odds."""
+        """This method works like `add_logits`, but takes the predicted probability of class 1 instead of its
+        log-odds."""
         if self.needs_scores:
             values = _probabilities(probabilities)
             with np.errstate(divide="ignore"):
@@ -149,8 +157,9 @@ class PooledMetrics:
             self.add_risks(targets, values)
 
     def add_survival(self, targets: Any, risks: Any) -> None:
-        """For c_index. `targets`: shape (examples, 2), with the time, and 1 for an event or 0 if the example was
-        censored. `risks`: one for each example, higher if an earlier event is expected, such as a log-hazard."""
+        """Add the predictions of a survival model, for c_index. `targets` has the shape (examples, 2). Its first column
+        is the time, and its second is 1 for an event or 0 if the example was censored. `risks` has one score for each
+        example, such as a log-hazard. A higher score means that an earlier event is expected."""
         if not self.needs_survival:
             return
         targets, risks = np.asarray(targets, np.float64), np.asarray(risks, np.float64)
@@ -164,7 +173,8 @@ class PooledMetrics:
         self._survival.append(np.column_stack([targets, risks.ravel()]))
 
     def add_values(self, targets: Any, predicted: Any) -> None:
-        """For rmse and r2. Shape (examples,) or (examples, outputs). The metrics are means over the outputs."""
+        """Add the predictions of a regression, for rmse and r2. The arrays have the shape (examples,) or (examples,
+        outputs). The metrics are means over the outputs."""
         targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
         with np.errstate(all="ignore"):
             count, errors = np.full(targets.shape[1], len(targets)), np.square(targets - predicted).sum(axis=0)
@@ -173,7 +183,8 @@ class PooledMetrics:
             self._add("r2", lambda: [count, errors, mean, np.square(targets - mean).sum(axis=0)])
 
     def add_cross_entropy(self, total: float, tokens: int) -> None:
-        """For perplexity. `total`: the sum of the tokens' cross-entropies, in nats. `tokens`: their number."""
+        """Add the loss of a language model, for perplexity. `total` is the sum of the tokens' cross-entropies in nats,
+        and `tokens` is the number of tokens."""
         self._add("perplexity", lambda: [tokens, total])
 
     def _add_columns(self, name: str, of_column: Callable[[Any, Any], Sums], targets: Any, scores: Any) -> None:

@@ -29,18 +29,23 @@ _ROUNDING = 0.02
 
 @dataclass
 class PrivateTraining:
-    """The steps that have been charged to the privacy budget for one task.
+    """Describes the differentially private training steps of one task. Their cost has already been charged to the
+    privacy budget.
 
-    For each of `task.batches`, also an empty one: scale the gradient of each unit, computed alone, to an L2 norm of at
-    most `clip_norm` over all parameters, add these up, add `noise`, and divide by `expected_batch_size`. A unit is an
-    example or a person, whose gradient is the mean over the person's rows in the batch. `noisy_mean` does all that.
-    Nothing else may depend on the examples.
+    A *unit* is what the guarantee protects: an example or a person. A person's gradient is the mean over that person's
+    rows in the batch.
 
-    If the noise `is_shared`, there is one batch. Pass its `clipped_sum` to `submit`, and return the weights unchanged.
+    Your loop must do the following for each batch of `task.batches`, even an empty one. Compute the gradient of each
+    unit separately, and clip it to an L2 norm of at most `clip_norm` over all parameters. Then sum the clipped
+    gradients, add `noise`, and divide by `expected_batch_size`. Given the gradients, `noisy_mean` does all of this for
+    you. The examples must not affect training in any other way.
+
+    If `is_shared` is true, the task has only one batch. Pass that batch's `clipped_sum` to `submit`, and return the
+    weights unchanged.
     """
 
     examples: int
-    """The number of units."""
+    """The number of units (examples or persons) in the training data."""
 
     sampling_rate: float
     """The probability with which each unit is in a batch."""
@@ -55,7 +60,7 @@ class PrivateTraining:
     """The standard deviation of the noise, in multiples of `clip_norm`."""
 
     persons: Persons | None = field(default=None, repr=False)
-    """Set if the unit is Person."""
+    """Says which rows belong to each person. It is set only if the unit is Person."""
 
     shared: SharedStep | None = field(default=None, repr=False, kw_only=True)
     submitted: Mapping[str, ArrayLike] | None = field(default=None, init=False, repr=False)
@@ -80,10 +85,12 @@ class PrivateTraining:
         return self.shared is not None
 
     def submit(self, sums: Mapping[str, ArrayLike], penalty: Mapping[str, ArrayLike] | None = None) -> None:
-        """With shared noise: the sum of the batch's clipped gradients, in multiples of `clip_norm` and without noise.
+        """With shared noise, call this method to hand over the sum of the batch's clipped gradients, in multiples of
+        `clip_norm` and without noise.
 
-        `sums` has an array for each trainable floating-point tensor, in its shape. A tied tensor has its first name.
-        `penalty` is added to some of them, in the same unit. It must not depend on the examples, as with weight decay.
+        `sums` has an array for each trainable floating-point tensor, in its shape. List a tied tensor under its first
+        name. `penalty` has arrays to add to some of these sums, also in multiples of `clip_norm`. It is for terms such
+        as weight decay, and must not depend on the examples.
         """
         if self.shared is None or self.submitted is not None:
             raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
@@ -115,33 +122,38 @@ class PrivateTraining:
         return self._sizes
 
     def units(self, batch: NDArray[np.int64]) -> list[NDArray[np.int64]]:
-        """The rows of each unit of the latest batch. Raises as `sizes` does."""
+        """Split the latest batch into the rows of each unit (example or person). Raises ValueError in the same case as
+        `sizes`."""
         return np.split(batch, np.cumsum(self.sizes(len(batch))))[:-1]
 
     def noise(self, shape: Shape) -> NDArray[np.float64]:
-        """New noise for a sum of clipped gradients."""
+        """Return newly drawn noise to add to a sum of clipped gradients."""
         self._require_own_noise()
         noise = PrivateRng().normal(scale=self.noise_multiplier * self.clip_norm, size=shape)
         self._noise_drawn += noise.size
         return noise
 
     def noise_words(self, count: int) -> Iterator[NDArray[np.int64]]:
-        """For adapters, instead of `noise`: the random bits of `count` values, in parts, from which `gaussian` computes
-        them on the model's device. The generators of devices are not cryptographic."""
+        """Yield secure random bits for `count` noise values, in blocks. Adapters call this instead of `noise`, and use
+        `gaussian` to turn the bits into noise on the model's device. They cannot use the device's own random generator,
+        because it is not cryptographically secure."""
         self._require_own_noise()
         for words in PrivateRng().normal_words(count, DEVICE_BLOCK):
             self._noise_drawn += words.shape[1]
             yield words
 
     def noisy_mean(self, gradients: ArrayLike) -> NDArray[np.float64]:
-        """The gradient for one step, from those of a batch's rows, in their order: shape (rows, …) becomes (…).
+        """Return the clipped and noisy mean gradient for one step. `gradients` has the gradient of each row of the
+        batch, in the batch's order. Its shape is (rows, …), and the result has the shape (…).
 
-        Each row must have the gradients of all parameters. A unit with a value that is not finite counts as zero.
+        Each row must have the gradients of all parameters. If the gradient of a unit has a value that is not finite,
+        that whole gradient counts as zero.
         """
         return self.with_noise(self.clip_norm * self.clipped_sum(gradients))
 
     def clipped_sum(self, gradients: ArrayLike) -> NDArray[np.float64]:
-        """The sum of the clipped gradients in multiples of `clip_norm`, from the argument of `noisy_mean`."""
+        """Return the sum of the clipped gradients, in multiples of `clip_norm`. `gradients` has the same form as for
+        `noisy_mean`."""
         values = np.asarray(gradients, np.float64)
         rows = values.reshape(len(values), math.prod(values.shape[1:]))
         if self.persons is not None and len(sizes := self.sizes(len(rows))):
@@ -150,12 +162,12 @@ class PrivateTraining:
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """Like `noisy_mean`, but takes one flattened gradient of length `parameters` for each entry of `units`. It
-        holds only some of these gradients in memory at a time."""
+        """This method works like `noisy_mean`, but takes one flattened gradient of length `parameters` for each entry
+        of `units`. It holds only some of these gradients in memory at a time."""
         return self.with_noise(self.clip_norm * self.clipped_sum_of_units(gradients, parameters))
 
     def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """Like `clipped_sum`, but takes the arguments of `noisy_mean_of_units`."""
+        """This method works like `clipped_sum`, but takes the arguments of `noisy_mean_of_units`."""
         total, remaining = np.zeros(parameters), iter(gradients)
         for first in remaining:
             part = [first, *islice(remaining, _PART_VALUES // max(1, parameters))]
@@ -163,7 +175,7 @@ class PrivateTraining:
         return total
 
     def with_noise(self, total: NDArray[np.float64]) -> NDArray[np.float64]:
-        """The gradient for one step, from the sum of the units' clipped gradients."""
+        """Return the noisy mean gradient for one step. `total` is the sum of the units' clipped gradients."""
         return (total + self.noise(total.shape)) / self.expected_batch_size
 
     def _require_own_noise(self) -> None:
@@ -191,15 +203,17 @@ class PrivateTraining:
 
     @property
     def clipped_once(self) -> bool:
-        """False if more gradients were clipped than units were drawn. This finds loops that clip each tensor alone."""
+        """False if more gradients were clipped than units were drawn. This detects training loops that clip each tensor
+        separately instead of the whole gradient."""
         return self._units_clipped <= self._units_drawn
 
     def could_be_clipped(self, norm: float) -> bool:
-        """False if a sum of the clipped gradients cannot have this L2 norm, in multiples of `clip_norm`. This finds
-        many loops that do not clip, or whose sum is not in multiples of `clip_norm`."""
+        """Return False if a sum of the clipped gradients cannot have this L2 norm, in multiples of `clip_norm`. This
+        finds many loops that do not clip, or whose sum is not in multiples of `clip_norm`."""
         return norm <= self._units_drawn * (1 + _ROUNDING)
 
     @property
     def knew_persons(self) -> bool:
-        """False if the unit is Person, and a batch was not divided into persons. This finds loops that clip rows."""
+        """False if the unit is Person, and a batch was not divided into persons. This detects training loops that clip
+        the gradient of each row instead of each person."""
         return self.persons is None or self._batches_divided >= set(range(1, self.steps + 1))

@@ -78,7 +78,8 @@ spec:
                   entrypoint:
                     default: metisfl_learner.script.learner:ScriptLearner
                     description: Python class to run, as module:Class. It is part of the learner image or of the ConfigMap
-                      in sourceRef. Required unless command or spec.analyses is set; the default is the class that runs these.
+                      in sourceRef. Required unless command or spec.analyses is set; in those cases, the default is a built-in
+                      class that runs the script or the analyses.
                     maxLength: 253
                     pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
                     type: string
@@ -89,9 +90,9 @@ spec:
                     maxItems: 64
                     minItems: 1
                     type: array
-                    description: 'Program and arguments that start a training script, instead of entrypoint. It runs without
-                      a shell, in the folder of the code. External sites never receive it: each gives its own to `metisfl
-                      join`.'
+                    description: Program and arguments that start a training script, instead of entrypoint. It runs without
+                      a shell, in the folder of the code. External sites never receive this command. Each passes its own command
+                      to `metisfl join`.
                   sourceRef:
                     properties:
                       name:
@@ -130,7 +131,7 @@ spec:
                   sameCode:
                     type: boolean
                     description: Refuse learners whose code differs from the federation's, or changes during the run. By default,
-                      that is a warning, because sites may have classes of their own.
+                      such learners cause only a warning, because sites may have classes of their own.
                   withholdModel:
                     type: boolean
                     description: Do not send the final model to sites that ask for it with `metisfl join --output`. They still
@@ -154,7 +155,7 @@ spec:
                       description: A column that every learner's table has.
                       properties:
                         name:
-                          description: Its heading in the files. Case and surrounding spaces do not matter.
+                          description: The column's heading in the sites' files. Case and surrounding spaces do not matter.
                           maxLength: 100
                           minLength: 1
                           type: string
@@ -186,8 +187,8 @@ spec:
                           maxItems: 200
                           minItems: 1
                           type: array
-                          description: 'Category: all possible values. A table with another value is refused. They are declared,
-                            because values that are collected from the tables could identify people.'
+                          description: 'Category: all possible values. A table with another value is refused. You must declare
+                            them, because values collected from the tables could identify people.'
                         label:
                           maxLength: 100
                           minLength: 1
@@ -200,11 +201,12 @@ spec:
                           description: Shown after the label, such as mmHg. No value is converted.
                         auxiliary:
                           type: boolean
-                          description: Only the expressions of derived and where read it. It is no input, and has no statistics.
+                          description: If true, only the expressions in spec.derived and where read the column. It is not
+                            an input of the model, and has no statistics.
                         optional:
                           type: boolean
-                          description: A file may lack it, and all of its values are then missing. A derived column can so
-                            join columns that sites record differently.
+                          description: If true, a site's file may lack the column, and all its values then count as missing.
+                            Use this with a derived column to combine columns that sites record differently.
                       required:
                       - name
                       type: object
@@ -231,8 +233,8 @@ spec:
                     maxLength: 100
                     minLength: 1
                     type: string
-                    description: Name of a column that identifies the person of each row, and is not among the columns. A
-                      person's rows are held out together, also after they were edited. Its values never leave the site.
+                    description: Name of a column that identifies the person of each row. Do not list it in columns. A person's
+                      rows are held out together, even after they were edited. The column's values never leave the site.
                   scaling:
                     enum:
                     - Standard
@@ -251,10 +253,10 @@ spec:
                     type: string
                     default: BeforeTraining
                     description: 'BeforeTraining: learners add up counts, means and histograms of their training rows, and
-                      missing values of numeric columns are filled with the mean. Only: the federation then ends. Disabled:
-                      these values are filled with the midpoint of min and max. Private: for privacy.differentialPrivacy;
-                      learners add noise to means, deviations and counts, which costs a tenth of the budget, and clip values
-                      to min and max.'
+                      missing values of numeric columns are filled with the mean. Only: the federation collects these statistics
+                      and ends without training. Disabled: no statistics are collected, and missing values are filled with
+                      the midpoint of min and max. Private: for privacy.differentialPrivacy; learners add noise to means,
+                      deviations and counts, which costs a tenth of the budget, and clip values to min and max.'
                   minCount:
                     default: 11
                     description: Smallest count above 0 that the statistics show. A learner that has fewer values in a column
@@ -269,7 +271,8 @@ spec:
                     type: string
                     description: 'For analyses. Available, the default: each analysis leaves out the rows that lack a value
                       that it needs. Complete: all analyses use the same rows, those with a value in every column that any
-                      of them reads. Their results then cannot differ by a few rows, which a site''s policy may refuse.'
+                      analysis reads. Use Complete if a site''s policy refuses analyses whose sets of rows differ by only
+                      a few rows.'
                 required:
                 - columns
                 type: object
@@ -301,9 +304,9 @@ spec:
                     value:
                       description: An expression in Python's syntax, such as "min(seen - entered, 1826)" or "age >= 65". It
                         may have + - * / **, comparisons, in, and, or, not, if-else, None, abs, cut, exp, log, max, min, missing
-                        and sqrt, nested up to 50 levels deep. A name that is not an identifier stands in backticks. A condition
-                        gives 0 or 1, and a difference of dates gives days. The result is missing if it depends on a missing
-                        value.
+                        and sqrt, nested up to 50 levels deep. A name that is not an identifier must be enclosed in backticks.
+                        A condition gives 0 or 1, and a difference of dates gives days. The result is missing if it depends
+                        on a missing value.
                       maxLength: 1000
                       minLength: 1
                       type: string
@@ -315,8 +318,9 @@ spec:
                       maxItems: 200
                       minItems: 1
                       type: array
-                      description: 'Makes the column a category: the names of the groups of cut(), each of which includes
-                        its upper limit; those for false and true of a condition; or the texts that if-else chooses from.'
+                      description: Makes the column a category with these values. For cut(), they name the intervals, each
+                        of which includes its upper limit. For a condition, they name false and true. For if-else, they are
+                        the texts that it chooses from.
                     min:
                       maxLength: 24
                       pattern: ^-?[0-9]{1,9}(\.[0-9]{1,12})?([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -329,7 +333,8 @@ spec:
                       description: A table is refused if a row that is used gets a larger value.
                     auxiliary:
                       type: boolean
-                      description: Only other expressions read it, as with table.columns. A date is always auxiliary.
+                      description: If true, only other expressions read the column, as with auxiliary in table.columns. A
+                        date is always auxiliary.
                     label:
                       maxLength: 100
                       minLength: 1
@@ -348,16 +353,16 @@ spec:
                 minItems: 1
                 type: array
                 x-kubernetes-list-type: atomic
-                description: 'Columns that each site computes from those of table, in this order. They follow the table''s
-                  columns in analyses, in statistics and among a model''s inputs. A site''s policy must allow expressions.
-                  For example: [{name: older, value: ''age >= 65''}]'
+                description: 'Columns that each site computes from the columns of spec.table, in the order of this list. They
+                  follow the table''s columns in analyses, in statistics and among a model''s inputs. A site''s policy must
+                  allow expressions. For example: [{name: older, value: ''age >= 65''}]'
               where:
                 maxLength: 1000
                 minLength: 1
                 type: string
                 description: The criteria for inclusion, joined by `and`, such as "age >= 18 and stage in ('II', 'III')",
-                  in the syntax of derived. Sites use only the rows for which all are true, and results count the rows that
-                  each has excluded.
+                  in the syntax of derived. Sites use only the rows that meet all criteria. Results show how many rows each
+                  criterion has excluded.
               analyses:
                 items:
                   description: An analysis of the columns of spec.table. It needs no learner code.
@@ -398,7 +403,7 @@ spec:
                       maxItems: 500
                       minItems: 1
                       type: array
-                      description: 'Table, Custom: the columns that it reads. Default: all.'
+                      description: 'Table, Custom: the columns that the analysis reads. Default: all.'
                     medians:
                       items:
                         maxLength: 100
@@ -432,10 +437,10 @@ spec:
                       maxItems: 500
                       minItems: 1
                       type: array
-                      description: 'Glm, Cox, BoostedTrees: the explaining columns. A category''s first value is the reference.
+                      description: 'Glm, Cox, BoostedTrees: the explanatory columns. A category''s first value is the reference.
                         Default for BoostedTrees: all columns except the outcome. Glm and Cox also take `spline(age, 35, 50,
                         65)`, a restricted cubic spline with 3 to 7 knots, and interactions of up to three columns or splines,
-                        `arm:age`. In these, a name with a colon or a comma stands in backticks.'
+                        `arm:age`. In splines and interactions, enclose a name in backticks if it has a colon or a comma.'
                     exposure:
                       maxLength: 100
                       minLength: 1
@@ -456,8 +461,8 @@ spec:
                       - Pooled
                       - Intercepts
                       type: string
-                      description: 'Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site, with an
-                        intercept for each that stays there.'
+                      description: 'Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site: each site
+                        gets its own intercept, which it does not send.'
                     heterogeneity:
                       type: boolean
                       description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects
@@ -466,8 +471,8 @@ spec:
                       description: 'Table, Glm, KaplanMeier, Cox: weights the rows by their propensity for a treatment.'
                       properties:
                         from:
-                          description: The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both
-                            need the same where.
+                          description: The name of an earlier Glm with family Binomial, whose outcome is the treatment. That
+                            Glm and this analysis must have the same criteria in where.
                           maxLength: 63
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -494,8 +499,8 @@ spec:
                         Default: each site has its own.'
                       properties:
                         cuts:
-                          description: Ascending times. A piece includes its end, and the last one has no end. Each needs
-                            minCount events.
+                          description: The times, in ascending order, that divide the follow-up into intervals. Each interval
+                            includes its end, and the last interval is open-ended. Each interval needs minCount events.
                           items:
                             maxLength: 24
                             pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -510,8 +515,8 @@ spec:
                       maxLength: 100
                       minLength: 1
                       type: string
-                      description: 'KaplanMeier, Cox: the column with the time until the event or until censoring. KaplanMeier
-                        requires its max.'
+                      description: 'KaplanMeier, Cox: the column with the time until the event or until censoring. For KaplanMeier,
+                        this column must declare max.'
                     event:
                       maxLength: 100
                       minLength: 1
@@ -548,7 +553,7 @@ spec:
                       maxLength: 24
                       pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                       type: string
-                      description: 'BoostedTrees: the factor of each tree''s values. Default: 0.3.'
+                      description: 'BoostedTrees: the factor by which each tree''s values are multiplied. Default: 0.3.'
                     entrypoint:
                       maxLength: 253
                       pattern: ^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*:[A-Za-z_][A-Za-z0-9_]*$
@@ -612,8 +617,8 @@ spec:
                     minLength: 1
                     pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                     type: string
-                    description: Name of an earlier federation in the same namespace, whose controller still runs. With `metisfl
-                      run`, its last run in the folder metisfl-runs.
+                    description: Name of an earlier federation in the same namespace, whose controller still runs. `metisfl
+                      run` uses that federation's last run in the folder metisfl-runs.
                 type: object
                 default:
                   from: FirstLearner
@@ -827,7 +832,7 @@ spec:
                         type: boolean
                         description: 'Each learner trains for the next round while its update and the next version are transferred.
                           It starts from the last version that it has received, plus its own last update. On slow network
-                          links, rounds take less time, and somewhat more of them are needed. Default: false.'
+                          links, rounds take less time, but training needs somewhat more rounds. Default: false.'
                     type: object
                   semiSynchronous:
                     description: 'For type SemiSynchronous: every learner trains for about as long as the slowest one, so
@@ -963,7 +968,8 @@ spec:
                       candidates drawn by data size (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner
                       group. Poisson: each learner is drawn independently and in secret; only for privacy.differentialPrivacy
                       with unit Learner. Custom: your own class. A restarted controller selects the same learners again, except
-                      with Poisson. PowerOfChoice can also differ, because only the metrics of training are then known.'
+                      with Poisson. PowerOfChoice may also select other learners after a restart, because the controller then
+                      knows only the training metrics.'
                   random:
                     description: Required for type Random.
                     properties:
@@ -1051,7 +1057,7 @@ spec:
                         type: string
                       waitForDeadline:
                         type: boolean
-                        description: 'Whether each round lasts for roundDeadlineSeconds, also if all participants have answered.
+                        description: 'Whether each round lasts for roundDeadlineSeconds, even if all participants have answered.
                           Otherwise, someone who watches when versions appear can tell whether a slow learner was drawn. Default:
                           false.'
                     required:
@@ -1223,7 +1229,8 @@ spec:
                         type: integer
                     type: object
                   geometricMedian:
-                    description: For rule GeometricMedian. The step has the smallest weighted sum of distances to the updates.
+                    description: For rule GeometricMedian. The global model moves by the vector that has the smallest weighted
+                      sum of distances to the updates.
                     properties:
                       iterations:
                         default: 32
@@ -1241,7 +1248,8 @@ spec:
                     type: object
                   centeredClip:
                     description: For rule CenteredClip. In each iteration, the differences between the updates and the centre
-                      are clipped to the norm radius, and their mean is added to the centre. The last centre is the step.
+                      are clipped to the norm radius, and their mean is added to the centre. The final centre is added to
+                      the global model.
                     properties:
                       radius:
                         maxLength: 24
@@ -1301,12 +1309,12 @@ spec:
                     default: false
                     description: Add updates in the order of the learners instead of their order of arrival, so that the same
                       updates always produce the same model, bit for bit. Updates that arrive out of order wait in memory,
-                      or on disk if others need the memory. Masked updates then keep 32 bits with any codec, because 16 bits
-                      are rounded at random.
+                      or on disk if the memory is needed for other data. In this mode, masked updates keep 32 bits with any
+                      codec, because rounding to 16 bits is random.
                     type: boolean
                   serverOptimizer:
-                    description: How the mean of the updates changes the global model. Optimisers use it as a gradient. They
-                      update trainable floating-point tensors, and their moments are stored with each version.
+                    description: How the mean of the updates changes the global model. Optimisers use that mean as a gradient.
+                      They update trainable floating-point tensors, and their moments are stored with each version.
                     properties:
                       type:
                         enum:
@@ -1323,7 +1331,7 @@ spec:
                           + Δ, and takes the step η·m, or η·(momentum·m + Δ) with nesterov. The others set m = beta1·m + (1
                           - beta1)·Δ, and take the step η·m / (√v + tau). Adagrad sets v = v + Δ², Adam v = beta2·v + (1 -
                           beta2)·Δ², and Yogi v = v - (1 - beta2)·Δ²·sign(v - Δ²). m starts at 0 and v at tau², without bias
-                          correction. Each takes 4 bytes per parameter.'
+                          correction. m and v each take 4 bytes per parameter.'
                       learningRate:
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|[1-9][0-9]{0,8}(\.[0-9]{1,12})?)([eE]([-+]?0?[0-9]|-1[0-2]))?$
@@ -1453,9 +1461,10 @@ spec:
                       fraction:
                         default: '0.1'
                         description: Fraction of the values to send, above 0 and at most 1, as a decimal string. 0.01 is suitable
-                          for large models. All trainable tensors of one dtype compete, so layers with small updates may be
-                          left out for some rounds. The unsent rest takes the memory of up to two more models, or four without
-                          a state directory. Losing it costs some accuracy for a few rounds.
+                          for large models. The largest changes are chosen across all trainable tensors of one dtype, so layers
+                          with small updates may be left out for some rounds. A learner keeps the changes that it has not
+                          sent, which takes the memory of up to two more models, or four without a state directory. Losing
+                          these changes costs some accuracy for a few rounds.
                         maxLength: 24
                         pattern: ^(0\.[0-9]{0,11}[1-9][0-9]{0,11}|1(\.0{1,12})?|[1-9](\.[0-9]{1,12})?[eE]-(0?[1-9]|1[0-2]))$
                         type: string
@@ -1593,7 +1602,7 @@ spec:
                     maximum: 31536000
                     minimum: 1
                     type: integer
-                    description: The federation fails if fewer learners than a round needs to start are ready for this long.
+                    description: The federation fails if, for this many seconds, too few learners are ready to start a round.
                       A round that is still open is then abandoned. By default, the federation waits for learners without
                       a time limit.
                 type: object
@@ -1793,8 +1802,8 @@ spec:
                         learners:
                           description: Number of learners of each aggregator. They divide its partition of the data. The group's
                             other fields, such as resources, describe these learners, and replicas is the number of aggregators.
-                            With protocol Asynchronous, the updates of 1 % of them, and at least one, complete a round of
-                            the group.
+                            With protocol Asynchronous, a round of the group is complete when 1 % of its learners, and at
+                            least one, have sent their updates.
                           maximum: 10000
                           minimum: 1
                           type: integer
@@ -1812,7 +1821,7 @@ spec:
                           type: object
                           description: Resource requests and limits of the aggregator's container. By default, the group's
                             values for cpu, memory and ephemeral-storage. The group's controller, which runs in the same pod,
-                            has those of spec.controller.
+                            gets the resources of spec.controller.
                           x-kubernetes-preserve-unknown-fields: true
                         imagePullSecrets:
                           items:
@@ -1832,8 +1841,9 @@ spec:
                         nodeSelector:
                           maxProperties: 32
                           type: object
-                          description: Labels that a node must have to run the aggregator. This, affinity and tolerations
-                            are by default the group's, or those of spec.controller if the group sets none of the three.
+                          description: Labels that a node must have to run the aggregator. By default, the aggregator uses
+                            the group's nodeSelector, affinity and tolerations. If the group sets none of the three, it uses
+                            those of spec.controller.
                           additionalProperties:
                             maxLength: 63
                             pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?)?$
@@ -2333,8 +2343,9 @@ spec:
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                             type: string
                           clientIssuer:
-                            description: Secret with the certificate authority that signs the learners' certificates. It should
-                              not be able to sign others. Its ca.crt is the root of this authority.
+                            description: Secret with the certificate authority that signs the learners' certificates. That
+                              authority should not be able to sign other certificate authorities. The Secret's ca.crt is the
+                              root of this authority.
                             maxLength: 63
                             minLength: 1
                             pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2512,9 +2523,9 @@ spec:
                         properties:
                           colluders:
                             default: 1
-                            description: Number of learners that may tell the controller their noise. Any secureAggregation.minContributors
-                              minus colluders learners together add the whole noise. It is at least 1, because each learner
-                              knows its own noise.
+                            description: Number of learners that may tell the controller their noise. The noise is divided
+                              so that any n learners together add the whole amount, where n is secureAggregation.minContributors
+                              minus colluders. The minimum is 1, because each learner knows its own noise.
                             maximum: 200
                             minimum: 1
                             type: integer
@@ -2580,7 +2591,7 @@ spec:
                       url:
                         description: Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless
                           its --allowed-hosts lists this host name. The controller's NetworkPolicy allows this port; if a
-                          Service maps it to another one, add that to the chart's networkPolicies.controllerEgress.
+                          Service maps it to another port, add that port to the chart's networkPolicies.controllerEgress.
                         maxLength: 1024
                         pattern: ^https?://[^\s/?#@]+(/[^\s?#@]*)?$
                         type: string

@@ -28,10 +28,11 @@ from metisfl_simulation.summary import Summary
 
 @dataclass(frozen=True, repr=False)
 class SimulationResult(RunResult):
-    """The result of a run, and what the simulation has counted."""
+    """The result of a simulation. It has all attributes of `RunResult`, and adds the simulation's own counts."""
 
     simulation: Summary = field(kw_only=True)
-    """Tasks, simulated time and bytes. It has the content of `simulation.json`, with names in snake_case."""
+    """The simulation's counts of tasks, simulated time and bytes. This object has the content of `simulation.json`,
+    with names in snake_case."""
 
 
 def simulate(
@@ -49,30 +50,31 @@ def simulate(
 ) -> SimulationResult:
     """Simulate a federation and wait for its end.
 
-    `population` is a population file, or the same as a dictionary. `workers` and `ray` are the options of `metisfl
-    simulate`. With `training=False`, the result has neither metrics nor a model. The other arguments, and the errors,
-    are those of `metisfl.run`.
+    `population` is a population file, or the content of such a file as a dictionary. `workers` and `ray` are the
+    options of `metisfl simulate`. With `training=False`, the result has neither metrics nor a model. The other
+    arguments, and the errors, are those of `metisfl.run`.
 
     When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
     uninterrupted run. A Flower client must set `train_examples`, from which its simulated time is computed. With
-    `training.steps` or protocol SemiSynchronous, it trains one epoch in each task.
+    `training.steps` or protocol SemiSynchronous, a Flower client trains one epoch in each task.
 
     A population has these fields, with their defaults in parentheses:
 
-    - `seed` (0): for all draws of the simulation.
-    - `maxConnected` (10,000): the clients that are connected at once, at most 100,000. With protocol Asynchronous, this
-      many train at once.
-    - `maxIdleRounds` (20): the rounds after which a client that was not selected makes room for another.
+    - `seed` (0): the seed for all random choices of the simulation.
+    - `maxConnected` (10,000): the number of clients that are connected at once, at most 100,000. With protocol
+      Asynchronous, this is also the number of clients that train at once.
+    - `maxIdleRounds` (20): the number of rounds after which a client that was not selected disconnects, so that another
+      client can connect.
     - `groups`: a list with an entry for each learner group whose clients you describe.
 
-    An entry has these fields:
+    Each entry of `groups` has these fields:
 
     - `name`: a learner group of the Federation.
-    - `clients` (the group's size): replaces `replicas`, and so sets the number of partitions. All groups together have
-      at most 10,000,000.
+    - `clients` (the group's size): the number of clients in the group. It replaces `replicas`, and so sets the number
+      of data partitions. All groups together can have at most 10,000,000 clients.
     - `batchSeconds` (0.001): the time for one batch.
     - `bytesPerSecond` (unlimited): the speed of the network link, in both directions.
-    - `availablePercent` (100): the part of each day in which a client can connect. It begins at a random hour.
+    - `availablePercent` (100): the part of each day in which a client can connect. This period begins at a random hour.
     - `lostPercent` (0): the probability that a client disappears during a training task.
     - `examples` (the first learner's): the size of the training data, only for simulations without training.
     - `trace`: a CSV file beside the population file, with one row for each client. It needs the columns `batchSeconds`
@@ -82,11 +84,13 @@ def simulate(
     `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
     2, sigma: 1}`, from which each client draws its own value once.
 
-    If there are more clients than `maxConnected`, each gives up its place after one training task.
+    If there are more clients than `maxConnected`, each client disconnects after one training task, so that another
+    client can connect.
 
-    With masks, `minContributors` applies, and with a codec each upload counts as 16 bits for each parameter. Unlike in
-    a run, updates are neither rounded nor limited to `clippingRange`. If a round with shared noise needs another
-    attempt, only the clients that are asked again spend their budget again. In a real run, all participants do.
+    If the federation uses secure aggregation with masks, the simulation enforces `minContributors`. If it also has a
+    codec, each upload counts as 16 bits for each parameter. Unlike in a real run, updates are neither rounded nor
+    limited to `clippingRange`. If a round with shared noise needs another attempt, only the clients that are asked to
+    train again spend more of their privacy budget. In a real run, all participants of the round spend more.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

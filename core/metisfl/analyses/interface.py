@@ -28,10 +28,12 @@ class AnalysisError(ValueError):
 
 
 class Question(Mapping[str, NDArray[Any]]):
-    """Named arrays of numbers, such as `Question(beta=np.zeros(3), step=1)`.
+    """A question is the set of named numeric arrays that the controller sends to the sites in one step of an analysis,
+    such as `Question(beta=np.zeros(3), step=1)`.
 
-    A question holds the whole state of an analysis, because a restarted controller has nothing else. All sites see it,
-    so it must contain no small counts. Its arrays are read-only copies that keep their type.
+    A question holds the whole state of an analysis, because a restarted controller continues from the question alone.
+    All sites see the question, so it must not contain small counts, which could identify persons. The arrays are
+    read-only copies that keep their type.
     """
 
     def __init__(self, /, **arrays: ArrayLike) -> None:
@@ -51,7 +53,7 @@ class Question(Mapping[str, NDArray[Any]]):
         return len(self._arrays)
 
     def replace(self, /, **arrays: ArrayLike) -> Question:
-        """A copy in which these arrays are added or replaced."""
+        """Return a copy of the question in which the given arrays are added or replaced."""
         return Question(**{**self._arrays, **arrays})
 
     def checked(self, name: str, shape: tuple[int, ...], low: float = -1e100, high: float = 1e100) -> NDArray[Any]:
@@ -69,27 +71,29 @@ class Question(Mapping[str, NDArray[Any]]):
 
 @dataclass(frozen=True, eq=False)
 class Rows:
-    """A site's rows. `rows[name]` is a column of `Analysis.columns`: float64 of shape (len(rows),), with NaN for
-    missing values. A category has the index of each value among the declared ones."""
+    """Holds the rows of a site's table. `rows[name]` returns one of the columns in `Analysis.columns`, as a float64
+    array of shape (len(rows),) with NaN for missing values. In a categorical column, each value is represented by its
+    index in the column's declared `values`."""
 
     columns: Mapping[str, NDArray[np.float64]]
     held_out: NDArray[np.bool_]
-    """Shape (len(rows),): the rows on which a predictor must not be trained."""
+    """A mask of shape (len(rows),) that marks the held-out rows, on which a predictor must not be trained."""
 
     persons: NDArray[Any] | None = None
-    """Shape (len(rows),): identifies the person of each row, if the table has `person`."""
+    """An array of shape (len(rows),) that identifies the person of each row, if the table has `person`."""
 
     cache: dict[str, Any] = field(default_factory=dict, repr=False)
-    """For what is expensive to compute again in each step of one analysis. It is empty after a restart."""
+    """Use this dictionary for values that would be expensive to compute again in each step of an analysis. It is empty
+    after a restart."""
 
     incomplete: int = field(default=0, kw_only=True)
-    """The number of further rows, which `table.analysedRows: Complete` has removed."""
+    """The number of rows that `table.analysedRows: Complete` has removed because they lack a value."""
 
     incomplete_persons: int = field(default=0, kw_only=True)
-    """The number of persons who have these rows, if the table has `person`."""
+    """The number of persons to whom the removed rows belong, if the table has `person`."""
 
     weights: NDArray[np.float64] | None = field(default=None, kw_only=True)
-    """One for each used row, in a built-in analysis with `weights`."""
+    """The weight of each row that the analysis uses. It is set in a built-in analysis with `weights`."""
 
     def __getitem__(self, name: str) -> NDArray[np.float64]:
         return self.columns[name]
@@ -111,10 +115,11 @@ class Rows:
 
 
 class Analysis(ABC):
-    """Base class of analyses. The controller calls `first` and `step`, and each site calls `contribute`.
+    """Subclass this class to write an analysis. The controller calls `first` and `step`, and each site calls
+    `contribute`.
 
-    The controller and each site make their own object, and make it again after a restart. So keep all state in the
-    question.
+    The controller and each site create their own instance, and create a new one after a restart. Attributes are then
+    lost, so keep all state in the `Question` that `first` or `step` returns.
     """
 
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
@@ -135,21 +140,23 @@ class Analysis(ABC):
 
     @abstractmethod
     def first(self) -> Question:
-        """The first question."""
+        """Return the first question that the controller sends to the sites."""
 
     @abstractmethod
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
-        """A site's answer to a question: the arrays that are added up over all sites.
+        """Return a site's answer to a question: the arrays that are added up over all sites.
 
-        Names, shapes and types may depend on the question, but not on the rows, of which there may be none. Integers
-        are counts: they and their totals are from 0 to below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude,
-        and are added exactly in multiples of 2⁻¹⁸⁰. An answer can hold a million counts, and one float takes as much
-        room as 20 counts. Raise AnalysisError if the question or the rows are not valid.
+        The names, shapes and types of the arrays may depend on the question, but not on the rows. A site may have no
+        rows at all. Integers are treated as counts: each count, and its total over all sites, must be at least 0 and
+        below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude, and are added exactly in multiples of 2⁻¹⁸⁰. An
+        answer can hold a million counts, and one float takes as much room as 20 counts. Raise AnalysisError if the
+        question or the rows are not valid.
         """
 
     @abstractmethod
     def step(self, question: Question, totals: Arrays) -> Question | Result:
-        """The next question or the result, from the totals of all sites' answers to `question`."""
+        """Return the next question, or the result if the analysis is finished. `totals` has the sums of all sites'
+        answers to `question`."""
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
         """Return a boolean mask of shape (len(rows),) that marks the rows whose values enter the sums. A site's policy

@@ -53,7 +53,8 @@ class ProblemReason(StrEnum):
     """Fewer than minCount rows account for nearly all of a numeric column, or of a linear combination of a model's
     columns. The mean or the model would reveal their values, and is withheld."""
     FEW_SITES = "FewSites"
-    """Under masks, fewer than minContributors sites have a group, a value, or a combination of a model's columns."""
+    """The study uses masks, and a group, a value or a combination of a model's columns occurs at fewer than
+    minContributors sites."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
     """A site, or the controller that began the study, had release 0.3.0, so only the rules of that release apply.
     A Custom analysis with masks has this problem if a column has only one value at some site."""
@@ -83,13 +84,15 @@ class ProblemReason(StrEnum):
     are named if it is only known that the sites' outcomes differ. (2) The groups that a term compares are at different
     sites. (3) The treatment differs between the sites more than the propensity model explains."""
     SITES_WITHOUT_ESTIMATE = "SitesWithoutEstimate"
-    """The heterogeneity of a term leaves out sites that cannot estimate it alone."""
+    """Some sites cannot estimate a term from their own rows, and are left out of that term's heterogeneity
+    statistics."""
     SMALL_SAMPLE = "SmallSample"
     """Clustered standard errors are based on fewer than 30 effective persons, or on fewer than 15 in a group. For
     heterogeneity with robust or clustered errors, these limits apply to each site. The problem also occurs if the site
     intercepts of a logistic model are based on fewer than 20 rows each."""
     NOT_PROPORTIONAL = "NotProportional"
-    """The test of proportional hazards of all terms has p below 0.01, or that of one of k terms below 0.01 / k."""
+    """The hazards do not seem to be proportional. Either the joint test of all k terms has p below 0.01, or the test of
+    a single term has p below 0.01 / k."""
     HAZARDS_NOT_TESTED = "HazardsNotTested"
     """Proportional hazards were not tested for a term, because the test would reveal the times of a few events, or
     because the model has more than 80 terms."""
@@ -99,7 +102,7 @@ class ProblemReason(StrEnum):
     WEIGHTS_CAPPED = "WeightsCapped"
     """Some weights were lowered to weights.max."""
     WEIGHTS_OF_OTHER_ROWS = "WeightsOfOtherRows"
-    """The propensity model has rows that the weighted analysis leaves out for a missing value."""
+    """The propensity model was fitted on some rows that the weighted analysis leaves out because they lack a value."""
     IMBALANCE = "Imbalance"
     """After weighting, a column of the propensity model has a standardised difference above 0.1, or its difference is
     withheld."""

@@ -284,11 +284,11 @@ class FederationDocument(_Document):
         default=[], description="With spec.table, those that have a count below minCount are here instead"
     )
     roc_curves: list[RocCurve] = Field(default=[], description="ROC curves of the same versions")
-    calibration_curves: list[CalibrationCurve] = Field(default=[], description="Their calibration, for up to 8 labels")
+    calibration_curves: list[CalibrationCurve] = Field(default=[], description="Calibration curves of up to 8 labels")
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the final one")
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     compiling: KernelProgress | None = Field(
-        default=None, description="Kernels that are ready and needed, while a machine's first run compiles them"
+        default=None, description="Numbers of compiled and required kernels, during a machine's first run"
     )
     output: OutputDocument | None = Field(default=None, description="Copies of models to spec.output, if it is set")
     privacy: PrivacyDocument | None = Field(

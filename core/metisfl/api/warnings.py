@@ -23,7 +23,7 @@ class WarningReason(StrEnum):
     """A learner that had contributed has failed or stopped responding, and rounds were committed without it. With
     masks, a learner that restarts before its upload can still take part, because all learners then exchange new keys
     and upload again, at most once in a round. With differential privacy or overSelect, or if a contributor has left,
-    they do so only if the round would otherwise miss its quorum."""
+    the learners repeat this exchange only if the round would otherwise miss its quorum."""
     TASK_FAILED = "TaskFailed"
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
     TASK_REPEATED = "TaskRepeated"
@@ -57,9 +57,9 @@ class WarningReason(StrEnum):
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
-    """Version 0 met termination.targetMetric before any training."""
+    """The initial model met termination.targetMetric before any training."""
     BEST_VERSION_MISSING = "BestVersionMissing"
-    """No version has the metric of evaluation.best, or the best one was deleted before that field was set."""
+    """No model version has the metric of evaluation.best, or the best version was deleted before that field was set."""
     VALUES_CLIPPED = "ValuesClipped"
     """Secure aggregation: a learner's update exceeded clippingRange."""
     DOMINANT_WEIGHT = "DominantWeight"
@@ -74,7 +74,8 @@ class WarningReason(StrEnum):
     WRONG_SHARE = "WrongShare"
     """Secure aggregation: a learner sent an invalid secret share during unmasking. The share was ignored."""
     MERGE_FAILED = "MergeFailed"
-    """Swarm: a learner was lost, was late or failed in its turn to merge, so the next one was asked."""
+    """Swarm: a learner was lost, was late or failed in its turn to merge, so the next learner was asked to merge the
+    updates."""
     SETTINGS_CHANGED = "SettingsChanged"
     """Fields that normally cannot change differ from those in the archive or volume claim from which the run continues,
     or were changed before version 0 existed. The warning also occurs if `--resume` continues a run with other settings.
@@ -100,7 +101,8 @@ class WarningReason(StrEnum):
     MODEL_NOT_RECEIVED = "ModelNotReceived"
     """Sites have asked for the final model with `metisfl join --output`, and have not stored it."""
     INACTIVE_TIME_COUNTED = "InactiveTimeCounted"
-    """termination.maxDurationSeconds ended the run, which was suspended or down for a tenth of that time or more."""
+    """termination.maxDurationSeconds ended the run, but the run was suspended or down for at least a tenth of that
+    time. Such periods count towards the limit."""
     TENSORS_SKIPPED = "TensorsSkipped"
     """The file of spec.initialModel has tensors that the learners' model does not have."""
     TIED_TENSORS_SENT_TWICE = "TiedTensorsSentTwice"
@@ -116,8 +118,8 @@ class WarningReason(StrEnum):
     """With secure aggregation, fewer than minContributors sites have certain values of a column. The statistics
     therefore merge these categories with others, or give only the order of magnitude of a numeric column."""
     DISCLOSURE_NOT_CHECKED = "DisclosureNotChecked"
-    """A learner of an earlier release could not tell which values it has, so the statistics may show sums of fewer
-    than minContributors sites."""
+    """A learner of an earlier release could not report which values of each column occur at its site, so the statistics
+    may show sums of fewer than minContributors sites."""
     ANALYSES_INCOMPLETE = "AnalysesIncomplete"
     """The results of spec.analyses do not include the rows of some learners."""
     ROWS_REPEATED = "RowsRepeated"
@@ -135,7 +137,8 @@ class WarningReason(StrEnum):
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """No learner or evaluator reports the metric that a criterion of spec.termination depends on."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"
-    """No learner reports the metric that spec.selection depends on, so only numbers of examples count."""
+    """No learner reports the metric that spec.selection depends on, so the selection depends only on the learners'
+    numbers of examples."""
     UPDATES_WEIGHED_AGAIN = "UpdatesWeighedAgain"
     """Secure aggregation: learners reported more examples than their train_examples, so updates were sent again."""
     ROUND_REPEATED = "RoundRepeated"
@@ -143,7 +146,8 @@ class WarningReason(StrEnum):
     trained again. The controller detects an overflow from check values in the uploads. It can occur if a tensor changes
     16 times as much as in the previous round. Later rounds then use a wider range."""
     CONTROL_VARIATES_RESET = "ControlVariatesReset"
-    """Scaffold: a learner lost its control variate or changed its weight, so all variates restarted at zero."""
+    """Scaffold: a learner lost its control variate or its weight in the average has changed, so all control variates
+    restarted at zero."""
     CORRECTION_IN_GRADIENTS = "CorrectionInGradients"
     """Scaffold: a learner runs an older release that adds the correction to its gradients. This ruins the model unless
     the optimiser is plain SGD. Upgrade the learner."""
@@ -162,7 +166,8 @@ class WarningReason(StrEnum):
     """With overlap: an evaluation has changed the state that the learner keeps between rounds. The change is lost,
     because training for the next round had already begun."""
     OVERLAP_DECLINED = "OverlapDeclined"
-    """A learner does not train during the transfers, for example because it has identity keys. Rounds wait for it."""
+    """With overlap, learners train while models are transferred. This learner does not, for example because it has
+    identity keys, so rounds wait for it."""
     LEARNER_STATE_LOST = "LearnerStateLost"
     """State that a learner keeps between rounds, such as personal tensors, is missing or unreadable and starts anew."""
     LEARNER_STATE_AT_RISK = "LearnerStateAtRisk"
@@ -204,7 +209,7 @@ class WarningReason(StrEnum):
     """The distinct persons in a site's table were not counted, so a statistic or a cell of a confusion matrix may be
     based on fewer than minCount persons. This happens with a site of release 0.3.0, and for confusion matrices in a
     study without exact statistics. The persons of evaluators, and of learners that join late, are not counted either.
-    These warn if their own data would need a higher threshold."""
+    Such evaluators and learners warn if their own data would need a higher threshold."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner no longer knows how much privacy budget it has spent, because its state directory was lost or restored
     from a backup. The controller knows only a part of that amount, so the reported ε is a lower bound."""
@@ -250,7 +255,7 @@ class WarningReason(StrEnum):
     CLASSES_DIFFER = "ClassesDiffer"
     """A label means different classes in two data sets, for example because the test folder lacks a class."""
     PARAMETER_NOT_READ = "ParameterNotRead"
-    """No learner or evaluator that has a parameter has read it, so it may be misspelt."""
+    """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
     """A field of spec.training has no effect on a learner. For example, batchSize is ignored if the learner brings its
     own DataLoader."""
@@ -268,7 +273,8 @@ class WarningReason(StrEnum):
     RANKS_DISAGREE = "RanksDisagree"
     """The ranks of a script return different metrics without their numbers of examples, so only rank 0 counts."""
     SCRIPT_RESTARTED = "ScriptRestarted"
-    """A script was started again, and does not continue exactly, for example because it keeps no optimiser."""
+    """A script was started again, and does not continue exactly where it stopped, for example because its optimiser is
+    not listed in `keep`."""
     SCRIPT_HANGS = "ScriptHangs"
     """A script did not finish a cancelled task within parameter cancelSeconds, and was stopped."""
     SCRIPT_SETTINGS_IGNORED = "ScriptSettingsIgnored"

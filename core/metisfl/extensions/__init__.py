@@ -1,4 +1,5 @@
-"""Base classes for your own aggregation rules, selection policies and analyses: see docs/training/extensions.md."""
+"""This module has the base classes for your own aggregation rules, selection policies and analyses: see
+docs/training/extensions.md."""
 
 from metisfl.analyses.interface import Analysis, AnalysisError, Question, Rows
 from metisfl.extensions.interfaces import Aggregation, Candidate, Selection, Update, Weights

@@ -25,7 +25,8 @@ class Update:
     and are decoded at each access."""
 
     weight: float = 1.0
-    """Above 0, as `spec.aggregation.weighting` sets it. The weights of a round do not add up to 1."""
+    """The weight of this update according to `spec.aggregation.weighting`. It is above 0. The weights of a round do not
+    add up to 1."""
 
     examples: int = 1
     """Size of the training data."""
@@ -39,7 +40,7 @@ class Update:
 
 @dataclass(frozen=True)
 class Candidate:
-    """A learner that could take part now."""
+    """Describes a learner that can be selected for the current round."""
 
     learner: str
     examples: int = 0
@@ -52,8 +53,8 @@ class Candidate:
     """Number of rounds in which it took part."""
 
     metrics: Mapping[str, float] = field(default_factory=dict)
-    """The last value that it reported for each metric, from training or evaluation. A restarted controller only knows
-    those of training."""
+    """The last value that it reported for each metric, from training or evaluation. A restarted controller knows only
+    the training metrics."""
 
     seconds: float | None = None
     """Duration of its last training; None if it has not delivered an update yet."""
@@ -78,31 +79,32 @@ class Extension:
 
 
 class Aggregation(Extension, ABC):
-    """An aggregation rule, for `spec.aggregation.rule: Custom`.
+    """Subclass this class to write an aggregation rule for `spec.aggregation.rule: Custom`.
 
-    `self.parameters` has the strings of `custom.parameters`, and `self.round` the round. `self.random` is a NumPy
-    generator that depends only on `custom.seed` and the round. Arrays that your code creates do not count towards
-    `memoryBudget`, so leave room for them in the pod's limit. An error ends the federation with the reason
+    `self.parameters` has the strings of `custom.parameters`, and `self.round` is the number of the round. `self.random`
+    is a NumPy generator that depends only on `custom.seed` and the round. Arrays that your code creates do not count
+    towards `memoryBudget`, so leave room for them in the pod's limit. An error ends the federation with the reason
     `AggregationFailed`.
     """
 
     def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
         super().__init__(parameters, round, seed)
         self.state: dict[str, Any] = {}
-        """Arrays and numbers to keep for the next round. They are committed with the version. Numbers come back as
-        arrays with shape ()."""
+        """Arrays and numbers to keep for the next round. The controller stores them together with the model version.
+        Numbers are restored as arrays with shape ()."""
 
     @abstractmethod
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
         """Return the next global model. It must have the names and shapes of `model`, and only finite values.
 
-        `model`: the trainable floating-point tensors that the learners received, read-only, in float32 or, if the model
-        has that, in float64. All other tensors get the weighted mean. `updates` is sorted by learner name.
+        `model` has the trainable floating-point tensors that the learners received. They are read-only. Their dtype is
+        float32, or float64 where the model uses float64. For all other tensors, the controller computes the weighted
+        mean. `updates` is sorted by learner name.
         """
 
 
 class Selection(Extension, ABC):
-    """A selection policy, for `spec.selection.type: Custom`.
+    """Subclass this class to choose the learners of each round, with `spec.selection.type: Custom`.
 
     It has `parameters`, `round` and `random`, as an Aggregation does. An error ends the federation with the reason
     `SelectionFailed`.

@@ -93,11 +93,12 @@ class AggregationSpec(SpecModel):
     values that are closest to the median."""
 
     geometric_median: GeometricMedianSpec | None = None
-    """For rule GeometricMedian. The step has the smallest weighted sum of distances to the updates."""
+    """For rule GeometricMedian. The global model moves by the vector that has the smallest weighted sum of distances to
+    the updates."""
 
     centered_clip: CenteredClipSpec | None = None
     """For rule CenteredClip. In each iteration, the differences between the updates and the centre are clipped to the
-    norm radius, and their mean is added to the centre. The last centre is the step."""
+    norm radius, and their mean is added to the centre. The final centre is added to the global model."""
 
     custom: CustomAggregationSpec | None = None
     """For rule Custom, which requires it."""
@@ -109,8 +110,9 @@ class AggregationSpec(SpecModel):
 
     deterministic: bool = False
     """Add updates in the order of the learners instead of their order of arrival, so that the same updates always
-    produce the same model, bit for bit. Updates that arrive out of order wait in memory, or on disk if others need the
-    memory. Masked updates then keep 32 bits with any codec, because 16 bits are rounded at random."""
+    produce the same model, bit for bit. Updates that arrive out of order wait in memory, or on disk if the memory is
+    needed for other data. In this mode, masked updates keep 32 bits with any codec, because rounding to 16 bits is
+    random."""
 
     server_optimizer: ServerOptimizerSpec = ServerOptimizerSpec()
 

@@ -73,7 +73,8 @@ class WeightsSpec(SpecModel):
     """Propensity weights. The result also has the balance of the model's columns before and after weighting."""
 
     from_: Annotated[ObjectName, Field(alias="from")]
-    """The name of an earlier Glm with family Binomial, whose outcome is the treatment. Both need the same where."""
+    """The name of an earlier Glm with family Binomial, whose outcome is the treatment. That Glm and this analysis must
+    have the same criteria in where."""
 
     estimand: Estimand = Estimand.ATE
     """With the propensity p, the treated and the untreated rows have these weights. ATE, the effect in all rows: 1 / p
@@ -91,7 +92,8 @@ class BaselineSpec(SpecModel):
     """A baseline hazard that all sites share, and that is constant between two cuts."""
 
     cuts: Annotated[list[PositiveDecimalString], Field(min_length=1, max_length=20)]
-    """Ascending times. A piece includes its end, and the last one has no end. Each needs minCount events."""
+    """The times, in ascending order, that divide the follow-up into intervals. Each interval includes its end, and the
+    last interval is open-ended. Each interval needs minCount events."""
 
     @property
     def shortest(self) -> Decimal:
@@ -119,7 +121,7 @@ class AnalysisSpec(SpecModel):
     """Table, KaplanMeier: the column of type Category whose values are the groups."""
 
     columns: ColumnNames | None = None
-    """Table, Custom: the columns that it reads. Default: all."""
+    """Table, Custom: the columns that the analysis reads. Default: all."""
 
     medians: ColumnNames | None = None
     """Table: the numeric columns that also get a median and quartiles. Sites send histograms of them."""
@@ -133,10 +135,10 @@ class AnalysisSpec(SpecModel):
     values, of which the second is the event. Poisson also accepts these, and then estimates risk ratios."""
 
     terms: ColumnNames | None = None
-    """Glm, Cox, BoostedTrees: the explaining columns. A category's first value is the reference. Default for
+    """Glm, Cox, BoostedTrees: the explanatory columns. A category's first value is the reference. Default for
     BoostedTrees: all columns except the outcome. Glm and Cox also take `spline(age, 35, 50, 65)`, a restricted cubic
-    spline with 3 to 7 knots, and interactions of up to three columns or splines, `arm:age`. In these, a name with a
-    colon or a comma stands in backticks."""
+    spline with 3 to 7 knots, and interactions of up to three columns or splines, `arm:age`. In splines and
+    interactions, enclose a name in backticks if it has a colon or a comma."""
 
     exposure: Text | None = None
     """Glm with family Poisson: the column with the time under observation. Its logarithm is the offset."""
@@ -146,8 +148,8 @@ class AnalysisSpec(SpecModel):
     (HC0), which is the default with weights; Clustered for that estimator with several rows for each table.person."""
 
     sites: Sites | None = None
-    """Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site, with an intercept for each that
-    stays there."""
+    """Glm: Pooled, the default, has one intercept. Intercepts adjusts for the site: each site gets its own intercept,
+    which it does not send."""
 
     heterogeneity: bool | None = None
     """Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects estimate of each term,
@@ -161,7 +163,8 @@ class AnalysisSpec(SpecModel):
     has its own."""
 
     time: Text | None = None
-    """KaplanMeier, Cox: the column with the time until the event or until censoring. KaplanMeier requires its max."""
+    """KaplanMeier, Cox: the column with the time until the event or until censoring. For KaplanMeier, this column must
+    declare max."""
 
     event: Text | None = None
     """KaplanMeier, Cox: a numeric column with 1 for an event and 0 for censoring, or a category of two values, of
@@ -181,7 +184,7 @@ class AnalysisSpec(SpecModel):
     """BoostedTrees: the levels of splits in a tree. Each level takes one query. Default: 4."""
 
     learning_rate: PositiveFraction | None = None
-    """BoostedTrees: the factor of each tree's values. Default: 0.3."""
+    """BoostedTrees: the factor by which each tree's values are multiplied. Default: 0.3."""
 
     entrypoint: Entrypoint | None = None
     """Custom: Python class, as module:Class. The controller and every learner need its code."""

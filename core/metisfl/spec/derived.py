@@ -37,12 +37,12 @@ class DerivedSpec(SpecModel):
     value: Expression
     """An expression in Python's syntax, such as "min(seen - entered, 1826)" or "age >= 65". It may have + - * / **,
     comparisons, in, and, or, not, if-else, None, abs, cut, exp, log, max, min, missing and sqrt, nested up to 50 levels
-    deep. A name that is not an identifier stands in backticks. A condition gives 0 or 1, and a difference of dates
-    gives days. The result is missing if it depends on a missing value."""
+    deep. A name that is not an identifier must be enclosed in backticks. A condition gives 0 or 1, and a difference of
+    dates gives days. The result is missing if it depends on a missing value."""
 
     values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES)] | None = None
-    """Makes the column a category: the names of the groups of cut(), each of which includes its upper limit; those for
-    false and true of a condition; or the texts that if-else chooses from."""
+    """Makes the column a category with these values. For cut(), they name the intervals, each of which includes its
+    upper limit. For a condition, they name false and true. For if-else, they are the texts that it chooses from."""
 
     min: SignedDecimalString | None = None
     """A table is refused if a row that is used gets a smaller value."""
@@ -51,7 +51,8 @@ class DerivedSpec(SpecModel):
     """A table is refused if a row that is used gets a larger value."""
 
     auxiliary: bool | None = None
-    """Only other expressions read it, as with table.columns. A date is always auxiliary."""
+    """If true, only other expressions read the column, as with auxiliary in table.columns. A date is always
+    auxiliary."""
 
     label: Text | None = None
     """What the tables and figures of analyses call the column. Default: its name."""

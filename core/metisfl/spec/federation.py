@@ -58,12 +58,12 @@ class FederationSpec(SpecModel):
     learner: LearnerSpec = LearnerSpec()
     table: TableSpec | None = None
     derived: Derived | None = None
-    """Columns that each site computes from those of table, in this order. They follow the table's columns in analyses,
-    in statistics and among a model's inputs. A site's policy must allow expressions."""
+    """Columns that each site computes from the columns of spec.table, in the order of this list. They follow the
+    table's columns in analyses, in statistics and among a model's inputs. A site's policy must allow expressions."""
 
     where: Expression | None = None
     """The criteria for inclusion, joined by `and`, such as "age >= 18 and stage in ('II', 'III')", in the syntax of
-    derived. Sites use only the rows for which all are true, and results count the rows that each has excluded."""
+    derived. Sites use only the rows that meet all criteria. Results show how many rows each criterion has excluded."""
 
     analyses: studies.Analyses | None = None
     """Regressions, survival curves, baseline tables and trees over the rows of all learners, instead of training. They

@@ -49,8 +49,8 @@ class AggregatorSpec(SpecModel):
 
     learners: Annotated[int, Field(ge=1, le=10_000)]
     """Number of learners of each aggregator. They divide its partition of the data. The group's other fields, such as
-    resources, describe these learners, and replicas is the number of aggregators. With protocol Asynchronous, the
-    updates of 1 % of them, and at least one, complete a round of the group."""
+    resources, describe these learners, and replicas is the number of aggregators. With protocol Asynchronous, a round
+    of the group is complete when 1 % of its learners, and at least one, have sent their updates."""
 
     levels: Annotated[list[Annotated[int, Field(ge=1, le=100)]], Field(max_length=2)] = []
     """Further levels of aggregators, from the top. With [4], each aggregator of the group has 4 aggregators, and each
@@ -58,15 +58,15 @@ class AggregatorSpec(SpecModel):
 
     resources: PodPart | None = None
     """Resource requests and limits of the aggregator's container. By default, the group's values for cpu, memory and
-    ephemeral-storage. The group's controller, which runs in the same pod, has those of spec.controller."""
+    ephemeral-storage. The group's controller, which runs in the same pod, gets the resources of spec.controller."""
 
     image_pull_secrets: Annotated[list[PullSecret], Field(max_length=8)] | None = None
     """Secrets for pulling the aggregator's image, which is the group's, in addition to those of spec.controller. By
     default, those of the group."""
 
     node_selector: Annotated[dict[LabelKey, LabelValue], Field(max_length=32)] | None = None
-    """Labels that a node must have to run the aggregator. This, affinity and tolerations are by default the group's,
-    or those of spec.controller if the group sets none of the three."""
+    """Labels that a node must have to run the aggregator. By default, the aggregator uses the group's nodeSelector,
+    affinity and tolerations. If the group sets none of the three, it uses those of spec.controller."""
 
     affinity: PodPart | None = None
     """Affinity rules for scheduling the aggregator, as in a pod."""

@@ -45,8 +45,8 @@ class InitialModelSpec(SpecModel):
     """SHA-256 of the file, as 64 hexadecimal digits."""
 
     federation: ObjectName | None = None
-    """Name of an earlier federation in the same namespace, whose controller still runs. With `metisfl run`, its last
-    run in the folder metisfl-runs."""
+    """Name of an earlier federation in the same namespace, whose controller still runs. `metisfl run` uses that
+    federation's last run in the folder metisfl-runs."""
 
 
 _PATH = ("spec", "initialModel")

@@ -24,14 +24,15 @@ class LearnerSpec(SpecModel):
     """The code that every learner runs."""
 
     entrypoint: Entrypoint = SCRIPT
-    """Python class to run, as module:Class. It is part of the learner image or of the ConfigMap in sourceRef.
-    Required unless command or spec.analyses is set; the default is the class that runs these."""
+    """Python class to run, as module:Class. It is part of the learner image or of the ConfigMap in sourceRef. Required
+    unless command or spec.analyses is set; in those cases, the default is a built-in class that runs the script or the
+    analyses."""
 
     command: (
         Annotated[list[Annotated[str, StringConstraints(max_length=1024)]], Field(min_length=1, max_length=64)] | None
     ) = None
     """Program and arguments that start a training script, instead of entrypoint. It runs without a shell, in the folder
-    of the code. External sites never receive it: each gives its own to `metisfl join`."""
+    of the code. External sites never receive this command. Each passes its own command to `metisfl join`."""
 
     source_ref: SourceRef | None = None
     """Python code in addition to the code in the image. An edit of its ConfigMap replaces all pods. `metisfl submit`
@@ -50,8 +51,8 @@ class LearnerSpec(SpecModel):
     number to leave room for more learners."""
 
     same_code: bool | None = None
-    """Refuse learners whose code differs from the federation's, or changes during the run. By default, that is a
-    warning, because sites may have classes of their own."""
+    """Refuse learners whose code differs from the federation's, or changes during the run. By default, such learners
+    cause only a warning, because sites may have classes of their own."""
 
     withhold_model: bool | None = None
     """Do not send the final model to sites that ask for it with `metisfl join --output`. They still receive every

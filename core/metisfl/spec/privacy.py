@@ -60,8 +60,9 @@ class SharedNoiseSpec(SpecModel):
     not used; aggregation.serverOptimizer can take their place. ε then rests on the masks."""
 
     colluders: Annotated[int, Field(ge=1, le=MAX_LEARNERS // 5)] = 1
-    """Number of learners that may tell the controller their noise. Any secureAggregation.minContributors minus
-    colluders learners together add the whole noise. It is at least 1, because each learner knows its own noise."""
+    """Number of learners that may tell the controller their noise. The noise is divided so that any n learners together
+    add the whole amount, where n is secureAggregation.minContributors minus colluders. The minimum is 1, because each
+    learner knows its own noise."""
 
 
 class DifferentialPrivacySpec(SpecModel):

@@ -63,8 +63,8 @@ class SynchronousSpec(SpecModel):
 
     overlap: bool | None = None
     """Each learner trains for the next round while its update and the next version are transferred. It starts from the
-    last version that it has received, plus its own last update. On slow network links, rounds take less time, and
-    somewhat more of them are needed. Default: false."""
+    last version that it has received, plus its own last update. On slow network links, rounds take less time, but
+    training needs somewhat more rounds. Default: false."""
 
 
 class SemiSynchronousSpec(SpecModel):

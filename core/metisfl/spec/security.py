@@ -60,8 +60,8 @@ class SecretTlsSpec(SpecModel):
     """Secret with the controller's certificate. Its ca.crt is what learners trust."""
 
     client_issuer: ObjectName
-    """Secret with the certificate authority that signs the learners' certificates. It should not be able to sign
-    others. Its ca.crt is the root of this authority."""
+    """Secret with the certificate authority that signs the learners' certificates. That authority should not be able to
+    sign other certificate authorities. The Secret's ca.crt is the root of this authority."""
 
     server_name: HostName | None = None
     """DNS name in the controller's certificate. Default: controller.<the Federation's UID>.metisfl.internal."""

@@ -43,8 +43,8 @@ class PoissonSpec(SpecModel):
     """Probability with which a ready learner takes part in a round. Above 0 and at most 1, as a decimal string."""
 
     wait_for_deadline: bool | None = None
-    """Whether each round lasts for roundDeadlineSeconds, also if all participants have answered. Otherwise, someone
-    who watches when versions appear can tell whether a slow learner was drawn. Default: false."""
+    """Whether each round lasts for roundDeadlineSeconds, even if all participants have answered. Otherwise, someone who
+    watches when versions appear can tell whether a slow learner was drawn. Default: false."""
 
 
 class RoundRobinSpec(SpecModel):
@@ -86,8 +86,8 @@ class SelectionSpec(SpecModel):
     number of learners, in turn. PowerOfChoice: the learners with the highest loss among candidates drawn by data size
     (arXiv 2010.01243). PerGroup: a fixed number of learners from each learner group. Poisson: each learner is drawn
     independently and in secret; only for privacy.differentialPrivacy with unit Learner. Custom: your own class. A
-    restarted controller selects the same learners again, except with Poisson. PowerOfChoice can also differ, because
-    only the metrics of training are then known."""
+    restarted controller selects the same learners again, except with Poisson. PowerOfChoice may also select other
+    learners after a restart, because the controller then knows only the training metrics."""
 
     random: RandomSpec | None = None
     """Required for type Random."""

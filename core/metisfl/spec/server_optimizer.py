@@ -19,8 +19,8 @@ class ServerOptimizerType(StrEnum):
 
 
 class ServerOptimizerSpec(SpecModel):
-    """How the mean of the updates changes the global model. Optimisers use it as a gradient. They update trainable
-    floating-point tensors, and their moments are stored with each version."""
+    """How the mean of the updates changes the global model. Optimisers use that mean as a gradient. They update
+    trainable floating-point tensors, and their moments are stored with each version."""
 
     type: ServerOptimizerType = ServerOptimizerType.NONE
     """None: the mean is the next global model. Momentum: FedAvgM (arXiv 1909.06335); with momentum 0, a plain server
@@ -28,7 +28,7 @@ class ServerOptimizerSpec(SpecModel):
     update Δ and the learningRate η, Momentum sets m = momentum·m + Δ, and takes the step η·m, or η·(momentum·m + Δ)
     with nesterov. The others set m = beta1·m + (1 - beta1)·Δ, and take the step η·m / (√v + tau). Adagrad sets v = v +
     Δ², Adam v = beta2·v + (1 - beta2)·Δ², and Yogi v = v - (1 - beta2)·Δ²·sign(v - Δ²). m starts at 0 and v at tau²,
-    without bias correction. Each takes 4 bytes per parameter."""
+    without bias correction. m and v each take 4 bytes per parameter."""
 
     learning_rate: PositiveDecimalString | None = None
     """Server learning rate. Default: 1 for Momentum, 0.1 for the others."""

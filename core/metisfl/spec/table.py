@@ -61,7 +61,7 @@ class ColumnSpec(SpecModel):
     """A column that every learner's table has."""
 
     name: Text
-    """Its heading in the files. Case and surrounding spaces do not matter."""
+    """The column's heading in the sites' files. Case and surrounding spaces do not matter."""
 
     type: ColumnType = ColumnType.NUMBER
     """Number: becomes one input of the model. Category: becomes one input for each of its values. Date:
@@ -75,8 +75,8 @@ class ColumnSpec(SpecModel):
     """Number: a table with a larger value is refused."""
 
     values: Annotated[list[Text], Field(min_length=1, max_length=MAX_VALUES)] | None = None
-    """Category: all possible values. A table with another value is refused. They are declared, because values that
-    are collected from the tables could identify people."""
+    """Category: all possible values. A table with another value is refused. You must declare them, because values
+    collected from the tables could identify people."""
 
     label: Text | None = None
     """What the tables and figures of analyses call the column. Default: its name."""
@@ -85,11 +85,12 @@ class ColumnSpec(SpecModel):
     """Shown after the label, such as mmHg. No value is converted."""
 
     auxiliary: bool | None = None
-    """Only the expressions of derived and where read it. It is no input, and has no statistics."""
+    """If true, only the expressions in spec.derived and where read the column. It is not an input of the model, and has
+    no statistics."""
 
     optional: bool | None = None
-    """A file may lack it, and all of its values are then missing. A derived column can so join columns that sites
-    record differently."""
+    """If true, a site's file may lack the column, and all its values then count as missing. Use this with a derived
+    column to combine columns that sites record differently."""
 
     @property
     def is_number(self) -> bool:
@@ -135,8 +136,8 @@ class TableSpec(SpecModel):
     was censored. Of a category with two values, the second is the event. It is not an input."""
 
     person: Text | None = None
-    """Name of a column that identifies the person of each row, and is not among the columns. A person's rows are held
-    out together, also after they were edited. Its values never leave the site."""
+    """Name of a column that identifies the person of each row. Do not list it in columns. A person's rows are held out
+    together, even after they were edited. The column's values never leave the site."""
 
     scaling: Scaling = Scaling.STANDARD
     """How numeric columns are scaled. Standard: by the mean and the standard deviation of all learners' training rows.
@@ -144,9 +145,10 @@ class TableSpec(SpecModel):
 
     statistics: StatisticsMode = StatisticsMode.BEFORE_TRAINING
     """BeforeTraining: learners add up counts, means and histograms of their training rows, and missing values of
-    numeric columns are filled with the mean. Only: the federation then ends. Disabled: these values are filled with the
-    midpoint of min and max. Private: for privacy.differentialPrivacy; learners add noise to means, deviations and
-    counts, which costs a tenth of the budget, and clip values to min and max."""
+    numeric columns are filled with the mean. Only: the federation collects these statistics and ends without training.
+    Disabled: no statistics are collected, and missing values are filled with the midpoint of min and max. Private: for
+    privacy.differentialPrivacy; learners add noise to means, deviations and counts, which costs a tenth of the budget,
+    and clip values to min and max."""
 
     min_count: Annotated[int, Field(ge=1, le=1_000_000)] = 11
     """Smallest count above 0 that the statistics show. A learner that has fewer values in a column contributes nothing
@@ -154,8 +156,8 @@ class TableSpec(SpecModel):
 
     analysed_rows: RowChoice | None = None
     """For analyses. Available, the default: each analysis leaves out the rows that lack a value that it needs.
-    Complete: all analyses use the same rows, those with a value in every column that any of them reads. Their results
-    then cannot differ by a few rows, which a site's policy may refuse."""
+    Complete: all analyses use the same rows, those with a value in every column that any analysis reads. Use Complete
+    if a site's policy refuses analyses whose sets of rows differ by only a few rows."""
 
     @property
     def has_complete_rows(self) -> bool:

@@ -83,8 +83,8 @@ class TerminationSpec(SpecModel):
     plateau: PlateauSpec | None = None
 
     too_few_learners_seconds: Annotated[int, Field(ge=1, le=31_536_000)] | None = None
-    """The federation fails if fewer learners than a round needs to start are ready for this long. A round that is still
-    open is then abandoned. By default, the federation waits for learners without a time limit."""
+    """The federation fails if, for this many seconds, too few learners are ready to start a round. A round that is
+    still open is then abandoned. By default, the federation waits for learners without a time limit."""
 
 
 ENDS_BY_METRIC = has("termination.targetMetric") | has("termination.plateau")

@@ -18,8 +18,8 @@ class MlflowSpec(SpecModel):
 
     url: _Url
     """Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless its --allowed-hosts lists
-    this host name. The controller's NetworkPolicy allows this port; if a Service maps it to another one, add that to
-    the chart's networkPolicies.controllerEgress."""
+    this host name. The controller's NetworkPolicy allows this port; if a Service maps it to another port, add that port
+    to the chart's networkPolicies.controllerEgress."""
 
     experiment: Annotated[str, StringConstraints(min_length=1, max_length=256)] | None = None
     """Name of the experiment, which is created if it does not exist. By default, the name of the federation."""

@@ -32,9 +32,9 @@ class TopKSpec(SpecModel):
 
     fraction: PositiveFraction = "0.1"
     """Fraction of the values to send, above 0 and at most 1, as a decimal string. 0.01 is suitable for large models.
-    All trainable tensors of one dtype compete, so layers with small updates may be left out for some rounds. The unsent
-    rest takes the memory of up to two more models, or four without a state directory. Losing it costs some accuracy for
-    a few rounds."""
+    The largest changes are chosen across all trainable tensors of one dtype, so layers with small updates may be left
+    out for some rounds. A learner keeps the changes that it has not sent, which takes the memory of up to two more
+    models, or four without a state directory. Losing these changes costs some accuracy for a few rounds."""
 
 
 class CompressionSpec(SpecModel):

@@ -34,8 +34,8 @@ class Model(dict[str, NDArray[Any]]):
 
 
 def read_model(path: str | os.PathLike[str]) -> Model:
-    """The model in a safetensors file. Raises OSError, and ValueError for another format, or a file that is truncated
-    or encrypted."""
+    """Read a model from a safetensors file. Raises OSError if the file cannot be read, and ValueError if it has another
+    format, is truncated or is encrypted."""
     with Path(path).open("rb") as file:
         try:
             metadata, arrays = read_header(file).metadata or {}, mapped(file)

@@ -68,8 +68,8 @@ class Status:
 
 @dataclass(frozen=True)
 class SubmittedFederation:
-    """A federation in a cluster. It continues if this program ends. All methods raise RunError if the cluster refuses
-    them or cannot be reached."""
+    """Represents a federation in a cluster. The federation keeps running if your program ends. Every method raises
+    RunError if the cluster refuses the request or cannot be reached."""
 
     _cluster: Cluster = field(repr=False)
     name: str
@@ -102,11 +102,13 @@ class SubmittedFederation:
         key: str | os.PathLike[str] | None = None,
         progress: bool = True,
     ) -> RunResult:
-        """Wait for the end, and download the model and the report to the folder `output`, by default
-        metisfl-runs/NAME-TIME. `key`: the file with the model key; without it, an encrypted model stays encrypted.
+        """Wait until the federation ends, and download the model and the report to the folder `output`, by default
+        metisfl-runs/NAME-TIME. `key` is the file with the key that decrypts the model. Without that file, an encrypted
+        model stays encrypted.
 
         Raises RunError if the federation fails, and TimeoutError after `timeout` seconds. Neither a timeout nor Ctrl-C
-        stops the federation. Warns if the result is older than the submission.
+        stops the federation. The method warns if the federation was already complete when you submitted it and has not
+        run since, because you then get the earlier result.
         """
         with as_run_error():
             model_key = None if key is None else ModelKey.read(Path(key))
@@ -129,8 +131,8 @@ class SubmittedFederation:
             return self._download(found, root.absolute(), model_key)
 
     def logs(self, learner: str | None = None, *, tail: int = 200, previous: bool = False) -> str:
-        """The last `tail` lines of the controller's log, or of that of a learner such as "hospital-a-0". `previous`:
-        from before the last restart."""
+        """Return the last `tail` lines of the controller's log. To read a learner's log instead, pass its name as
+        `learner`, such as "hospital-a-0". With `previous=True`, you get the log from before the last restart."""
         with as_run_error():
             lines = read_log(self._cluster, self.name, learner, follow=False, tail=tail, previous=previous)
             return "\n".join(map(readable, lines))
@@ -146,7 +148,7 @@ class SubmittedFederation:
             federations.suspend(self._cluster, self.name, False)
 
     def retry(self) -> None:
-        """Continue from the last version after a failure."""
+        """Continue a failed federation from its last model version."""
         with as_run_error():
             federations.retry(self._cluster, self.name)
 

@@ -29,11 +29,12 @@ def submit(
     """Start a federation in a cluster, or change it if it exists, and return without waiting.
 
     `project` is a Federation file, or a folder with federation.yaml. `overrides` changes fields of `spec`, as in
-    `{"termination.maxRounds": 3}`. With `progress`, the files that are sent are printed. The others are options of
-    `metisfl submit`.
+    `{"termination.maxRounds": 3}`. With `progress`, the files that are sent are printed. The remaining arguments
+    correspond to the options of `metisfl submit`.
 
     The packages of requirements.txt are pinned to the versions on this machine. A dependency that is already in the
-    image keeps its version if the requirements allow it, and one that only the pods' platform needs is not pinned.
+    image keeps its version if the requirements allow it. A dependency that is needed on the pods' platform, but not on
+    this machine, is not pinned.
 
     Raises RunError if the project cannot be submitted.
     """

@@ -1,4 +1,4 @@
-"""Mini-batch gradient descent in plain NumPy, for models whose gradient you can write down."""
+"""This module implements mini-batch gradient descent in plain NumPy, for models whose gradient you can write down."""
 
 from __future__ import annotations
 
@@ -89,11 +89,11 @@ class NumpyLearner(Learner):
 
     @abstractmethod
     def gradient(self, weights: Mapping[str, Array], inputs: Array, targets: Array) -> Mapping[str, Array]:
-        """Gradient of the mean loss of one batch, for every trainable tensor, in its shape."""
+        """Return the gradient of one batch's mean loss for every trainable tensor, in the shape of that tensor."""
 
     @abstractmethod
     def measure(self, weights: Weights, inputs: Array, targets: Array) -> Mapping[str, float]:
-        """Metrics as means over the given examples, such as {"accuracy": …, "loss": …}."""
+        """Return metrics as means over the given examples, such as {"accuracy": …, "loss": …}."""
 
     def initial_weights(self) -> Weights:
         return self._weights

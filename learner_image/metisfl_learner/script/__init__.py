@@ -1,10 +1,11 @@
-"""Federates a training script as it is (docs/learners/scripts.md).
+"""This module runs an existing training script in a federation (docs/learners/scripts.md).
 
 `rounds`, `federate` and `context` run in the script, and open no connection. `learner.ScriptLearner` runs in the
-learner's process and starts the script. Both sides only share a folder, see `exchange`.
+learner's process and starts the script. The script and the learner communicate only through a shared folder (see the
+module `exchange`).
 
-That folder is in the state directory. It needs room for three copies of the trained tensors, one of the frozen ones,
-and the final model.
+The shared folder is in the learner's state directory. It needs room for three copies of the trained tensors, one copy
+of the frozen tensors, and the final model.
 """
 
 from __future__ import annotations
@@ -31,41 +32,45 @@ def rounds(
     not_trainable: Collection[str] = (),
     keep: Iterable[Any] | None = None,
 ) -> Iterator[Epoch]:
-    """Replaces `range(epochs)` in a training loop. A round begins with the global model in `model`, runs the loop's
-    body `training.epochs` times, and sends the model. After the loop, `model` is the final version.
+    """Use this function in place of `range(epochs)` in a training loop. A round begins with the global model in
+    `model`, runs the loop's body `training.epochs` times, and sends the model. After the loop, `model` is the final
+    version.
 
-    - `model`: a torch module, also in DistributedDataParallel, sharded by FSDP2, or compiled. Or a dictionary of NumPy
-      arrays, which are changed in place; read-only arrays are frozen.
+    - `model`: a torch module, which may be wrapped in DistributedDataParallel, sharded by FSDP2, or compiled. You can
+      also pass a dictionary of NumPy arrays, which are changed in place; read-only arrays are frozen.
     - `examples`, `test_examples`: the site's DataLoaders, data sets or tuples of arrays, or only their numbers of
       examples. They are the totals of the site, not the share of one rank. If you pass only numbers, the learner cannot
       detect that the split into training and held-out examples has changed.
-    - `evaluate`: returns the site's metrics by name, or an `Evaluation`. It runs in all ranks. If each
-      evaluates a part, return an `Evaluation` with the number of that rank's examples. Otherwise, the metrics of rank 0
-      are used. For a model with lazy layers, it also runs once before the first round.
+    - `evaluate`: a function that returns the site's metrics by name, or an `Evaluation`. It runs in all ranks. If each
+      rank evaluates a part of the data, return an `Evaluation` with the number of that rank's examples. Otherwise, the
+      metrics of rank 0 are used. For a model with lazy layers, the function also runs once before the first round.
     - `batch_size`: the examples in one optimiser step, over all ranks. A policy with `minBatchSize` requires it.
     - `send`: which tensors of a module are sent in each round, as for `TorchLearner`.
     - `alone`: the number of epochs outside of a federation.
     - `not_trainable`: for a dictionary, the names of arrays that no optimiser trains. Codecs do not round them, and
       server optimisers only average them. The statistics of BatchNorm are recognised by their usual names.
-    - `keep`: what a restarted script continues with, such as `[optimizer, scheduler]`: objects with `state_dict()`,
-      generators of random numbers, and dictionaries. Personal tensors, tensors that these optimisers train outside the
-      model, and the global generators of the CPU and the model's devices are then kept too.
+    - `keep`: the objects whose state is restored when the script restarts, such as `[optimizer, scheduler]`. You can
+      pass objects with `state_dict()`, generators of random numbers, and dictionaries. Personal tensors, tensors that
+      these optimisers train outside the model, and the global generators of the CPU and the model's devices are then
+      kept too.
 
     Each rank saves the objects in `keep` after each round. A round that crashes, diverges, is cancelled or is repeated
-    has no effect on them. The saved learning rate replaces the one in the code. The state directory needs room for
-    three copies of them, or four with overlap.
+    has no effect on them. After a restart, the saved learning rate replaces the one in the code. The state directory
+    needs room for three copies of these objects, or four with `protocol.synchronous.overlap`.
 
-    There is no final model if the federation fails or sets `learner.withholdModel`. There is none behind an
-    aggregator either, unless the script runs on the machine of `metisfl join --aggregate`.
+    The script receives no final model if the federation fails or sets `learner.withholdModel`. A script whose updates
+    go through an aggregator receives no final model either, unless it runs on the machine of
+    `metisfl join --aggregate`.
 
     If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
-    `metisfl run --resume` runs that code again. In a pod that is removed, it has at most 30 seconds.
+    `metisfl run --resume` runs that code again. If the script's pod is being removed, that code has at most 30 seconds
+    to finish.
 
     Put several networks, such as those of a GAN, into one `nn.ModuleDict`. A moving average (EMA) of the weights stays
     at the site, unless you add it to that dictionary and pass `send="all"`.
 
-    When the federation ends, also by `targetMetric` or `plateau`, a script has 30 minutes to finish its round
-    (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
+    When the federation ends, even if `targetMetric` or `plateau` ends it early, a script has 30 minutes to finish its
+    round (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
 
     Without a final model, the script exits with status 1, and the code after its loop does not run.
 
@@ -80,26 +85,28 @@ def rounds(
 
 
 def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "trainable") -> None:
-    """Let one `trainer.train()` of Transformers or TRL, or one `trainer.fit()` of Lightning, span all rounds. Its
-    optimiser, schedule and order of the data continue from round to round. Outside of a federation, it does nothing.
+    """Let one `trainer.train()` of Transformers or TRL, or one `trainer.fit()` of Lightning, span all rounds. The
+    trainer's optimiser, schedule and data order continue from round to round. Outside of a federation, this function
+    does nothing.
 
     - `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
-    - `send`: as for `rounds`. A trainer that unfreezes layers later needs `"all"`.
+    - `send`: which tensors are sent in each round, as for `rounds`. A trainer that unfreezes layers later needs
+      `"all"`.
 
     Metrics are those of `trainer.evaluate()` without the prefix `eval_`, or those that a LightningModule logs in its
     validation. If the trainer has too few steps left for a round, that round fails before it begins, and the script
     starts again with a new schedule. A cancelled round still uses up its steps.
 
     A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. With
-    `training.steps`, Lightning then begins a new epoch, and a Trainer may draw other random numbers for its data.
-    `ScriptRestarted` warns of that, and of a loader's persistent workers. Only Lightning keeps the `state_dict()` of
-    your callbacks.
+    `training.steps`, Lightning then begins a new epoch, and the Trainer of Transformers may draw different random
+    numbers for its data. You get the warning `ScriptRestarted` in these cases, and also if a DataLoader has persistent
+    workers. Only Lightning keeps the `state_dict()` of your callbacks.
 
-    For a policy's `minBatchSize`, the batch size is read from the trainer's loader, unless that has a custom batch
-    sampler.
+    To enforce the `minBatchSize` of a site's policy, the batch size is read from the trainer's DataLoader, unless the
+    loader has a custom batch sampler.
 
-    Raises ValueError for what would ignore or replace the global model, such as DeepSpeed and `load_best_model_at_end`,
-    and for data sets without a length.
+    Raises ValueError for settings that would ignore or replace the global model, such as DeepSpeed and
+    `load_best_model_at_end`, and for data sets without a length.
     """
     if (exchange := Exchange.of_script()) is None:
         return
@@ -114,7 +121,7 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
 
 
 def context() -> ScriptContext:
-    """The script's parameters and its partition of the data. Outside of a federation, there are no parameters, and the
-    partition is 0 of 1."""
+    """Return the script's parameters and its partition of the data. Outside of a federation, there are no parameters,
+    and the partition is 0 of 1."""
     exchange = Exchange.of_script()
     return ScriptContext() if exchange is None else exchange.read_context()

@@ -58,11 +58,12 @@ class _Round:
 
 
 class Epoch(int):
-    """The index of an epoch from 0, as `range` gives it. It follows the federation's rounds, so it may skip or repeat.
+    """The index of an epoch from 0, as `range` gives it. The index follows the federation's rounds, so values may be
+    skipped or repeated.
 
-    The settings of `spec.training` are None outside of a federation.
+    If the script runs outside of a federation, the attributes that come from `spec.training` are None.
 
-    `torch.save` stores it as a tensor, which `torch.load` accepts. Save `int(epoch)` to get a number back.
+    `torch.save` stores an Epoch as a tensor, which `torch.load` accepts. Save `int(epoch)` to get a number back.
     """
 
     number: int
@@ -93,13 +94,14 @@ class Epoch(int):
 
     @property
     def seed(self) -> int | None:
-        """The same for all learners in a round, and different in each round."""
+        """A random seed that is the same for all learners in a round, and different in each round."""
         return self._setting("seed")  # type: ignore[no-any-return]
 
     @property
     def cancelled(self) -> bool:
-        """Whether this round's result will be discarded, so that the script may `continue`. Ranks see it at different
-        times, and must agree on it first."""
+        """Whether this round's result will be discarded, so that the script may skip the rest with `continue`. In
+        distributed training, the ranks see the cancellation at different times, so they must agree before any of them
+        skips."""
         return self._round.cancelled()
 
     def report(self, metrics: Mapping[str, Any], *, steps: int = 0) -> None:

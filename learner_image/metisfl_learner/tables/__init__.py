@@ -1,8 +1,9 @@
-"""Reads a site's table as `spec.table` declares it (docs/tables/columns.md). `read_inputs` does so for prediction.
+"""This module reads a site's table as `spec.table` declares it (docs/tables/columns.md). Use `read_inputs` to read new
+rows for prediction.
 
-`files` chooses the reader of a format, which finds the cells below the `headings`. `numbers` and `categories` convert
-them, `other_rows` finds rows that are not examples, and `table` makes a model's inputs.
-These need the extra `tables`, so they are imported on first use.
+The work is divided among submodules. `files` chooses the reader for the file's format, and `headings` finds the column
+headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that are not examples, and `table`
+builds the model's inputs. These submodules need the extra `tables`, so they are imported on first use.
 """
 
 from __future__ import annotations

@@ -30,18 +30,19 @@ def read_inputs(
     strict: bool = True,
     **options: Any,
 ) -> NDArray[np.float32]:
-    """The inputs for a model: an array of shape (rows, features), with one row for each row of `source` that is not
-    empty. `model`: a safetensors file, or the folder that `metisfl model export` or `metisfl run` has written.
+    """Read a table, and return the inputs for a trained model. The result is an array of shape (rows, features), with
+    one row for each row of `source` that is not empty. `model` is a safetensors file, or the folder that
+    `metisfl model export` or `metisfl run` has written.
 
-    `source` and `options` are those of `LearnerContext.table`. `parameters` describe the file as a learner's do, such
-    as `{"table.missing.chol": "0"}`; the model does not store them. The target column is not needed. Derived
-    columns are computed, and `spec.where` removes no row.
+    `source` and `options` are those of `LearnerContext.table`. `parameters` describe the file in the same way as a
+    learner's parameters, such as `{"table.missing.chol": "0"}`; the model does not store them. The target column is not
+    needed. Derived columns are computed, and `spec.where` removes no row.
 
     With `strict=False`, a value that a category does not declare is taken as missing, and a number beyond a bound is
-    clipped. A warning counts them for each column.
+    clipped. A warning gives the number of such values in each column.
 
-    Raises OSError, and ValueError if the model was not trained on a table, or the table does not match its
-    declaration.
+    Raises OSError if a file cannot be read. Raises ValueError if the model was not trained on a table, or the table
+    does not match its declaration.
     """
     stored = _stored_preparation(Path(model))
     if not stored:

@@ -21,11 +21,12 @@ class Examples(NamedTuple):
     """A pair of arrays, as the adapters take it for `train` and `test`."""
 
     x: NDArray[np.float32]
-    """Shape (examples, features)."""
+    """The model's inputs, with the shape (examples, features)."""
 
     y: NDArray[Any]
-    """Shape (examples,). int64 indices into `Table.classes`, or float32 if the target is numeric. Without a target,
-    the same array as `x`. With `table.event`, float32 of shape (examples, 2): the time, and 1 for an event or 0."""
+    """The targets, with the shape (examples,). They are int64 indices into `Table.classes`, or float32 if the target is
+    numeric. If the table has no target, `y` is the same array as `x`. With `table.event`, `y` is float32 of shape
+    (examples, 2): the time, and 1 for an event or 0 for censoring."""
 
 
 def report_missing(
@@ -46,7 +47,8 @@ def report_missing(
 
 
 class Table:
-    """A site's rows, prepared for a model. Get one from `LearnerContext.table`. Raises TableError."""
+    """A site's rows, prepared for a model. `LearnerContext.table` creates this object. Raises TableError if the rows
+    have invalid values."""
 
     def __init__(self, split: Split, preparation: Preparation) -> None:
         self._rows = split.rows
@@ -64,7 +66,7 @@ class Table:
         self.train_persons = split.names[split.train] if has_persons else None
         """With `table.person`: for each row of `train`, a uint64 that is equal for the rows of one person."""
         self.test_persons = split.names[split.test] if has_persons else None
-        """The same for `test`."""
+        """Identifies the person of each row of `test`, as `train_persons` does for `train`."""
 
     def _examples(self, preparation: Preparation, rows: NDArray[np.intp]) -> Examples:
         x = self._rows.inputs(preparation, rows)
@@ -89,7 +91,8 @@ class Table:
 
     @cached_property
     def frame(self) -> Any:
-        """All rows as a pandas DataFrame, neither filled nor scaled. The index has the numbers of the file's rows."""
+        """All rows as a pandas DataFrame, before missing values are filled in and columns are scaled. The index has the
+        numbers of the file's rows."""
         read = self._rows.columns
         columns = {
             each.name: pd.Categorical.from_codes(read[each.name], each.values) if each.values else read[each.name]

@@ -96,11 +96,12 @@ class BestModel:
 
 @dataclass(frozen=True, repr=False)
 class RunResult:
-    """A federation that is complete."""
+    """The result of a federation that has completed."""
 
     metrics: Any
-    """One row for each round: a pandas.DataFrame where pandas is installed, else a MetricsTable. Metrics of training
-    have the prefix `train_`, and those of evaluators `evaluators_`."""
+    """A table with one row for each round. It is a pandas.DataFrame if pandas is installed, and a MetricsTable
+    otherwise. Training metrics have the prefix `train_`, and the metrics of evaluators have the prefix
+    `evaluators_`."""
 
     rounds: int
     seconds: float
@@ -120,20 +121,22 @@ class RunResult:
     """Problems during the run, each with `reason`, `learner`, `message` and the number of `rounds`."""
 
     best: BestModel | None = None
-    """None if the federation has neither `evaluation.best`, nor a plateau or target."""
+    """The model version with the best metric. It is None unless the federation sets `evaluation.best`,
+    `termination.plateau` or `termination.targetMetric`."""
 
     analyses: Mapping[str, AnalysisResult] = field(default_factory=dict)
     """The result of each of `spec.analyses` by its name, with the fields of results.json in snake case."""
 
     @cached_property
     def tables(self) -> dict[str, Any]:
-        """Those results as the tables that `metisfl results` writes, by the names of its files: a pandas.DataFrame
-        where pandas is installed, else a dictionary of columns."""
+        """The results of the analyses, as the tables that `metisfl results` writes. The keys are the names of that
+        command's files. Each table is a pandas.DataFrame if pandas is installed, and a dictionary of columns
+        otherwise."""
         return analysis_frames(AnalysesDocument(dict(self.analyses)))
 
     @cached_property
     def model(self) -> Model:
-        """The trained model: names of tensors to arrays, in the model's order."""
+        """The trained model, as a mapping from tensor names to arrays, in the model's order."""
         return read_model(self.model_file)
 
     def __repr__(self) -> str:

@@ -35,30 +35,31 @@ _BATCH_WITHOUT_TASK = 8
 
 
 class FlowerLearner(Learner):
-    """A learner around a client of Flower: a ClientApp, a NumPyClient or a Client.
+    """This learner runs a Flower client: a ClientApp, a NumPyClient or a Client.
 
     `weights` is the model before training: arrays or tensors by name, such as the state_dict of a new model, or a list.
-    Without it, the client's `get_parameters` is asked. `not_trainable` has the names or indices of buffers, which
-    server optimisers must leave alone; those of batch normalisation are found without it. `context.state` is kept like
-    all state of a learner.
+    If you omit it, the learner calls the client's `get_parameters`. `not_trainable` has the names or indices of
+    buffers, which server optimisers must leave alone. The buffers of batch normalisation are recognised automatically.
+    Flower's `context.state` is kept between rounds, like any other state of a learner.
 
-    The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions", and its
-    settings as `config` says. It trains for whole epochs: steps are rounded to them. The adapter does not add FedProx's
-    term. If the client does so with "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. A cancelled task ends
-    when the client returns.
+    The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions". The
+    method `config` lists the settings that it gets. The client trains for whole epochs, so a number of steps is rounded
+    to epochs. The adapter does not add FedProx's proximal term. If the client adds that term itself, using
+    "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. A cancelled task ends when the client returns.
 
     The constructor lets the client evaluate the model, to learn how many held-out examples it has. Raises ValueError if
     there is no model.
 
-    With overlap, keep the client's state in `context.state`, because its attributes are not restored after a discarded
-    training.
+    With `protocol.synchronous.overlap`, the client trains for the next round in advance, and that training may be
+    discarded. Keep the client's state in `context.state`, because the client's attributes are not restored in that
+    case.
     """
 
     framework = "flower"
 
     train_examples = 1
-    """Set it so that the right number is shown and simulated. Updates are weighted by the number that the client
-    returns with each result."""
+    """The number of training examples. Set it so that the status and simulations use the right number. Updates are
+    weighted by the number that the client returns with each result."""
 
     def __init__(
         self,
@@ -130,8 +131,8 @@ class FlowerLearner(Learner):
         """Return the settings that the client gets in its run configuration and with each message. For `fit` and
         `evaluate`, hyphens in the names become underscores.
 
-        These are the names of Flower's own examples. The Federation's parameters are added, and replace them. For an
-        evaluation, `task` is the last one of training.
+        The settings below have the names that Flower's own examples use. The Federation's parameters are added, and
+        override settings of the same name. For an evaluation, `task` is the latest training task.
 
         - "local-epochs", "batch-size": `training.epochs` and `training.batchSize`.
         - "learning-rate", "lr": `training.learningRate`.

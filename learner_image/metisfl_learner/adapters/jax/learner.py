@@ -48,20 +48,22 @@ from metisfl_learner.training_checks import check_steps, warn_of_unused_optimize
 class JaxLearner(Learner):
     """A learner that trains JAX parameters to minimise your loss function.
 
-    `params` is any pytree. Its arrays travel under their paths, such as "dense.kernel". `loss(params, *batch)` is the
-    mean loss of a batch: it gets each array of a tuple, or a whole dictionary. If it has an argument `rng`, it gets a
-    random key there, for dropout and the like. `optimizer`: `optax.sgd` takes its learning rate from the task,
-    `optax.adam(1e-3)` has its own. Its state begins anew with each task, unless `keep_optimizer` is set.
-    `metrics(params, *batch)` returns means over held-out examples by name, by default the loss. For a mean over
-    something else, such as tokens, it returns a pair of the mean and their number.
+    `params` is any pytree. Its arrays are named after their paths, such as "dense.kernel". `loss(params, *batch)`
+    returns the mean loss of a batch. If the batch is a tuple, each of its arrays is a separate argument. A dictionary
+    is passed as one argument. If `loss` has an argument `rng`, it gets a random key there, for example for dropout.
+
+    If `optimizer` is a function such as `optax.sgd`, it gets the task's learning rate. An optimiser such as
+    `optax.adam(1e-3)` keeps its own rate. The optimiser's state begins anew with each task, unless `keep_optimizer` is
+    set. `metrics(params, *batch)` returns means over held-out examples by name, by default the loss. For a mean over
+    something else, such as tokens, it returns a pair: the mean, and the number of values in that mean.
 
     `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
     need `predict`, which gets the arguments of `metrics` and returns the outputs and the targets: values, boolean
     decisions, or logits and the numbers of the classes.
 
-    Models with running statistics or random keys give these as `state`. Then it is `loss(params, state, *batch)`, which
-    returns the loss and the next state, and `metrics(params, state, *batch)`. Random keys are not sent, and differ for
-    each task and each learner.
+    If the model has running statistics or random keys, pass them as `state`. The learner then calls
+    `loss(params, state, *batch)`, which returns the loss and the next state, and `metrics(params, state, *batch)`.
+    Random keys are not sent, and differ for each task and each learner.
 
     Raises ValueError for data that cannot be trained on.
     """

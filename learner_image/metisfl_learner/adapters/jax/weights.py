@@ -21,7 +21,8 @@ STATE = "state"
 
 
 def named_arrays(tree: Tree, prefix: str = "") -> dict[str, Array]:
-    """The arrays of a pytree by their paths, such as {"layers.0.bias": …}, after `prefix` and a dot."""
+    """Return the arrays of a pytree by their paths, such as {"layers.0.bias": …}. If you pass `prefix`, each name
+    begins with that prefix and a dot."""
     return {name: np.asarray(leaf) for name, leaf in _named_leaves(tree, prefix).items()}
 
 
@@ -34,7 +35,8 @@ def weights_of(params: Tree, state: Tree) -> Weights:
 
 
 def load_model(params: Tree, state: Tree, weights: Weights) -> tuple[Tree, Tree]:
-    """Pytrees like `params` and `state`, with the values of a trained model such as that of `metisfl.read_model`.
+    """Return pytrees that have the structure of `params` and `state`, and the values of a trained model such as that of
+    `metisfl.read_model`.
 
     Raises ValueError if a tensor is missing or has another shape.
     """
@@ -42,7 +44,8 @@ def load_model(params: Tree, state: Tree, weights: Weights) -> tuple[Tree, Tree]
 
 
 def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
-    """`load_model` for a model without `state`. Warns if the trained model has some."""
+    """Return a pytree with the structure of `like` and the values of a trained model. Use this instead of `load_model`
+    if the model has no `state`. The function warns if the trained model does contain state."""
     unused = weights.keys() - _named_leaves(like, prefix).keys()
     if not prefix and (state := [name for name in unused if name.partition(".")[0] == STATE]):
         warnings.warn(

@@ -25,7 +25,7 @@ def weights_of(model: keras.Model) -> Weights:
 
 
 def load_weights(model: keras.Model, weights: Weights) -> None:
-    """Give a built model the weights of a trained one, such as those of `metisfl.read_model`.
+    """Load trained weights, such as the result of `metisfl.read_model`, into a Keras model that has been built.
 
     Raises ValueError if the model is not built, if a tensor is missing or has another shape, or if the model has
     another vocabulary than the file.

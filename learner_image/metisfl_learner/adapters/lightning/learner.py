@@ -40,13 +40,15 @@ class _CheckComplete(BaseException):
 class LightningLearner(ModuleLearner):
     """Runs a LightningModule's training_step(), validation_step(), optimisers and hooks with Lightning's Trainer.
 
-    The rounds are one training: `current_epoch`, `global_step` and schedulers continue. Learning rates are those of
-    configure_optimizers(). The metrics are what validation logs, without a prefix "val_" or "val/".
+    The module sees all rounds as one long training run: `current_epoch`, `global_step` and schedulers continue from
+    round to round. Learning rates are those of configure_optimizers(). The metrics are what validation logs, without a
+    prefix "val_" or "val/".
 
     - `model`: a LightningModule of lightning.pytorch or pytorch_lightning, or the result of torch.compile for one.
     - `train`, `test`, `collate`, `send`: as in TorchLearner. By default, the data are train_dataloader() and
       val_dataloader() of `datamodule`, or else of the model.
-    - `keep_optimizer`: each task's optimisers begin with the state of the last ones, such as Adam's moments.
+    - `keep_optimizer`: each task's optimisers begin with the state of the previous task's optimisers, such as Adam's
+      moments.
     - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
       validation_step() then returns {"outputs": …, "targets": …}, with values, boolean decisions or logits as outputs.
     - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
@@ -104,7 +106,8 @@ class LightningLearner(ModuleLearner):
         context.logger.info("learning rates come from configure_optimizers(), not from training.learningRate")
 
     def check_one_batch(self) -> None:
-        """Checks the Trainer's configuration and the optimisers. A step could change the module irreversibly."""
+        """Check the Trainer's configuration and the optimisers. This method runs no training step, because a step could
+        change the module irreversibly."""
         if self.context.evaluator:
             return
 

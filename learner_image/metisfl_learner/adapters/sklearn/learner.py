@@ -57,24 +57,24 @@ class _Transformed(NamedTuple):
 
 
 class SklearnLearner(Learner):
-    """A learner around a scikit-learn estimator, or a pipeline that ends in one.
+    """This learner trains a scikit-learn estimator, or a pipeline that ends in one.
 
     It trains estimators that have `partial_fit` and weights (SGDClassifier, MLPClassifier and the like), linear ones
-    with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans, all with their own settings, the learning
-    rate included. For a classifier, `classes` must list all classes of the federation, even those that this learner's
-    data lack. Scalers in a pipeline travel with the model: those of the learner that made version 0 are used by all.
-    Override `measure` for other metrics. The columns of tables, the classes, and the categories and vocabularies of
-    fitted transformers become `input_names`.
+    with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans. Each estimator keeps its own settings,
+    including its learning rate. For a classifier, `classes` must list all classes of the federation, even those that
+    this learner's data lack. Scalers in a pipeline are sent with the model, so all sites use the scalers of the learner
+    that provided the initial model. Override `measure` for other metrics. The columns of tables, the classes, and the
+    categories and vocabularies of fitted transformers become `input_names`.
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. Of two
-    classes, the later one in sorted order is the positive one.
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. With
+    two classes, the positive class is the one that sorts last.
 
     With differential privacy, linear models are trained by DP-SGD on their own loss and penalty, with the task's
     learning rate (docs/privacy/differential-privacy.md).
 
-    The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site keeps the coefficients
-    of columns that are constant in its data. In the average, each centre of MiniBatchKMeans is weighted by the number
-    of examples that are assigned to it.
+    The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site does not change the
+    coefficients of columns that are constant in its data. In the average, each centre of MiniBatchKMeans is weighted by
+    the number of examples that are assigned to it.
 
     Classifiers report accuracy and, if they predict probabilities, the loss. With multiple labels, both are means over
     the labels. Regressors report their squared error.
@@ -88,10 +88,10 @@ class SklearnLearner(Learner):
     mean of these steps for each batch, and train much more slowly. With an estimator from another package, the learner
     can only count the rows of a step if the estimator has a `batch_size`.
 
-    For the metric `c_index`, a regressor must predict the survival time, and accept both columns of `y`, so you cannot
-    use SGDRegressor.
+    For the metric `c_index`, a regressor must predict the survival time, and accept a `y` with two columns, the time
+    and the event. SGDRegressor accepts only one column, so you cannot use it.
 
-    Raises ValueError for other estimators, and for data that cannot be trained on.
+    Raises ValueError for unsupported estimators, and for data that cannot be trained on.
     """
 
     framework = "sklearn"
@@ -172,7 +172,8 @@ class SklearnLearner(Learner):
                 require_same_outputs(getattr(loaded, method)(inputs), getattr(estimator, method)(x), advice)
 
     def measure(self, estimator: Any, x: Any, y: Any) -> Mapping[str, float]:
-        """Metrics of a trained estimator, each a mean over the given examples, which a pipeline has transformed."""
+        """Return the metrics of a trained estimator, each as a mean over the given examples. With a pipeline, `x` has
+        already passed through its transformers."""
         if is_clusterer(estimator):
             return {"loss": -estimator.score(x) / len(y)}
         if is_regressor(estimator):
@@ -283,7 +284,8 @@ class SklearnLearner(Learner):
 
 
 def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterable[Any] | None = None) -> Any:
-    """A trained copy of an estimator or a pipeline, from a model file (`metisfl.read_model`).
+    """Return a copy of an estimator or a pipeline that has the trained weights from a model file
+    (`metisfl.read_model`).
 
     `examples` can have any number of input rows, because only their columns matter. `classes` is the same as for
     SklearnLearner. Raises ValueError if the arrays do not fit, or if the model was trained with other columns, classes

@@ -35,7 +35,8 @@ class ProximalTerm:
 
 
 class Correction:
-    """SCAFFOLD's correction of each step, c − c_i, for a module's parameters by name.
+    """Applies SCAFFOLD's correction c − c_i (see `TrainingTask.correction`) to a module's parameters, which it matches
+    by name.
 
     `module` may also be a mapping of the parameters, if the global model has other names for them.
     """
@@ -51,7 +52,7 @@ class Correction:
     def add_to_weights(self, learning_rate: float, optimizers: Iterable[Any] = ()) -> None:
         """Subtract learning_rate · (c − c_i) from the parameters. Call it after each step of the optimiser.
 
-        `learning_rate`: that of the task, also if the optimiser has another one.
+        `learning_rate`: the task's learning rate, even if the optimiser uses a different rate.
         `optimizers`: if a scheduler has lowered their rates, the correction is lowered by the same factor.
         """
         factors = _schedule_factors(optimizers)
@@ -60,8 +61,8 @@ class Correction:
                 parameter.sub_(correction, alpha=learning_rate * factors.get(id(parameter), 1.0))
 
     def add_to_gradients(self, scale: float = 1.0) -> None:
-        """An alternative for plain SGD only, to be called after each backward pass. With momentum or Adam, it makes
-        training diverge: use `add_to_weights`."""
+        """Add the correction to the gradients instead of the weights. Call this after each backward pass, and only with
+        plain SGD. With momentum or Adam, it makes training diverge, so use `add_to_weights` instead."""
         for parameter, correction in self._corrections:
             # Without a gradient of its own it is moved as well: its mean over all learners is not zero.
             if parameter.grad is None:

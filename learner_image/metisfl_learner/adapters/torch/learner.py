@@ -78,29 +78,37 @@ _TRIED_EXAMPLES = 256
 
 
 class TorchLearner(ModuleLearner):
-    """A learner around a torch module, which is moved to `context.device`.
+    """This learner trains a torch module. The module is moved to `context.device`.
 
-    - `train`, `test`: as in `Examples`; `test` may be empty or None. A `Reusable` learner leaves both out.
-    - `loss`: maps the model's outputs and the targets to the mean loss of a batch. Without it, the loss that the model
-      returns counts, and otherwise cross-entropy, which refuses targets that are not classes.
-    - `optimizer`: makes an optimiser from parameters and a learning rate. Each task has a new one.
-    - `scheduler`: makes a scheduler from the optimiser. It continues over the rounds.
+    - `train`, `test`: the training and held-out data. Each is a map-style data set, a DataLoader over such a data set,
+      a dictionary of tensors, or a tuple of tensors with the targets last. `test` may be empty or None. A `Reusable`
+      learner leaves both out.
+    - `loss`: maps the model's outputs and the targets to the mean loss of a batch. By default, the learner uses the
+      loss that the model returns. If the model returns no loss, the learner uses cross-entropy, and refuses targets
+      that are not classes.
+    - `optimizer`: makes an optimiser from parameters and a learning rate. The learner creates a new optimiser for each
+      task.
+    - `scheduler`: makes a scheduler from the optimiser. The schedule continues from round to round.
     - `scheduler_interval`: whether the scheduler is stepped after each "epoch" or each "step".
-    - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step. It includes the term of
-      FedProx, but not SCAFFOLD's correction.
+    - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step. The norm includes
+      FedProx's proximal term, but not SCAFFOLD's correction.
     - `metrics`: functions of the outputs and targets of all held-out examples, by name. Override `measure` for metrics
-      that are means over examples; it has loss and, for classification, accuracy. Batches of different lengths are
-      padded: outputs with 0, labels with the ignored one, and float targets with NaN. A function that raises ValueError
-      is left out.
+      that are means over examples. By default, `measure` reports the loss and, for classification, the accuracy.
+      Batches of different lengths are padded: outputs with 0, labels with the label that the loss ignores, and float
+      targets with NaN. If a function raises ValueError, its metric is left out.
     - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
-    - `keep_optimizer`: each task's optimiser begins with the state of the last one, such as Adam's moments.
-    - `mixed_precision`: torch.bfloat16 or torch.float16, for what torch.autocast computes in it.
+    - `keep_optimizer`: each task's optimiser begins with the state of the previous task's optimiser, such as Adam's
+      moments.
+    - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
     - `collate`: makes a batch of the examples of a data set, as in a DataLoader.
-    - `send`: which tensors are sent in each round, see `Send`.
+    - `send`: which tensors are sent in each round. Pass "all", "trainable" for the buffers and the parameters that need
+      a gradient, or a list of tensor names or patterns such as `"encoder.*"`.
     - `micro_batch_size`: the most examples that the model gets at once. Larger batches are divided, and their gradients
-      added, which takes less memory and gives the same steps. If `loss` compares examples, the model runs twice.
+      added, which takes less memory and gives the same steps. If `loss` compares the examples of a batch with each
+      other, as a contrastive loss does, the model runs twice.
 
-    Buffers, such as the running statistics of BatchNorm, and parameters that need no gradient travel as not trainable.
+    Buffers, such as the running statistics of BatchNorm, and parameters that need no gradient are sent too, but are
+    marked as not trainable.
 
     Special cases:
 
@@ -122,7 +130,8 @@ class TorchLearner(ModuleLearner):
     Tensors have the names of `state_dict()`. With `send="trainable"`, buffers with integers of 2^40 or more are frozen,
     because a mean would round them.
 
-    Raises TypeError for data without a length and ValueError for no training examples, unless this is an evaluator.
+    Raises TypeError for data without a length. Raises ValueError if there are no training examples, unless the learner
+    is an evaluator.
     """
 
     framework = "torch"
@@ -268,7 +277,8 @@ class TorchLearner(ModuleLearner):
         return Evaluation(examples, {**metrics, **collected.result()}, sums=pooled.sums)
 
     def outputs_and_targets(self, batch: Any) -> tuple[Any, Any]:
-        """Call the model with a batch, which is on its device. Override it for batches that `call` does not know.
+        """Call the model with a batch, and return the outputs and the targets. The batch is already on the model's
+        device. Override this method if your batches have none of these forms:
 
         - `(x, y)` calls `model(x)`.
         - `(a, b, y)` and `((a, b), y)` call `model(a, b)`.
@@ -279,13 +289,16 @@ class TorchLearner(ModuleLearner):
         return call(self.model, batch)
 
     def measure(self, outputs: Any, targets: Any) -> Mapping[str, Any]:
-        """Metrics of one batch, each a mean over its examples: numbers, or tensors of one number."""
+        """Return the metrics of one batch. Each must be a mean over the batch's examples, given as a number or a tensor
+        with one element."""
         return {name: WeightedFloat(mean) for name, mean in self._default_means(outputs, targets).items()}
 
     def loss_terms(self, batch: Any) -> int:
-        """How many values the loss of a batch averages: its examples or, in a dictionary, its labelled tokens.
+        """Return the number of values that the loss of a batch averages. By default, this is the number of examples or,
+        if the batch is a dictionary, the number of labelled tokens.
 
-        Override it for other losses. It is not used for those that call a classification loss of PyTorch.
+        Override this method if your loss averages over something else. The method is not used if your loss calls one of
+        PyTorch's classification losses.
         """
         tokens = predicted_tokens(self.model, batch)
         return batch_size(batch) if tokens is None else tokens

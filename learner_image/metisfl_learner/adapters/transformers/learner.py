@@ -31,21 +31,23 @@ def adam_w(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
 
 
 class TransformersLearner(TorchLearner):
-    """Fine-tunes a model of Transformers, or one that PEFT has given adapters.
+    """This learner fine-tunes a Transformers model, with or without PEFT adapters.
 
-    - `dataset`: tokenised examples, as dictionaries with the names of the model's arguments and `labels`. Either a
-      dictionary with the parts "train" and "test" (or "validation"), as `datasets.DatasetDict` is one, or one data set,
-      of which every tenth example is held out. A part without labels is not used for evaluation.
+    - `dataset`: tokenised examples, as dictionaries with the names of the model's arguments and `labels`. You can pass
+      a dictionary with the parts "train" and "test" (or "validation"), such as a `datasets.DatasetDict`. If you pass a
+      single data set, every tenth example is held out. A part without labels is not used for evaluation.
     - `collator`: makes a batch of examples; by default, shorter texts are padded. A collator that is not from
       Transformers gets all columns, also those that the model does not accept.
     - `tokenizer`: its vocabulary is compared with those of the other sites; by default, the collator's tokenizer.
-    - `options`: those of TorchLearner. Other defaults are AdamW, whose state is kept from task to task,
-      `micro_batch_size=32`, and `send="trainable"`: of a model with LoRA, only the adapters travel.
+    - `options`: further arguments of TorchLearner. Three defaults differ here: the optimiser is AdamW and keeps its
+      state from task to task, `micro_batch_size` is 32, and `send` is "trainable". For a model with LoRA, only the
+      adapters are therefore sent in each round.
 
     The loss is the one that the model returns. Raises ValueError for a data set without examples.
 
-    With the double quantisation of bitsandbytes, a site with another base or another kind of device may be refused. To
-    avoid that, quantise the base once, save it with `save_pretrained`, and load that folder at every site.
+    With the double quantisation of bitsandbytes, a site may be refused if its base model or its kind of device differs
+    from the other sites'. To avoid that, quantise the base model once, save it with `save_pretrained`, and load that
+    folder at every site.
 
     To train like the `Trainer`, add `max_grad_norm=1.0`, a `scheduler` and `scheduler_interval="step"`.
     """
