@@ -74,7 +74,7 @@ def new(folder: Path, framework: str, data: Path | None, target: str | None, par
     if not folder.samefile("."):
         click.echo(f"  cd {shlex.quote(str(folder))}")
     click.echo("  metisfl run . --output trained")
-    click.echo(f"  python predict.py trained/model.safetensors {template.predicts_from}".rstrip())
+    click.echo(f"  python predict.py {template.predict_arguments}")
 
 
 def federation_name(folder: Path) -> str:

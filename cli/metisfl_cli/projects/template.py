@@ -34,8 +34,7 @@ class Template:
     """The modules of `extra` that the project imports."""
 
     replacements: Mapping[str, str] = field(default_factory=dict)
-    predicts_from: str = ""
-    """The last argument of predict.py, if it needs one."""
+    predict_arguments: str = "trained/model.safetensors"
 
     def files(self, name: str) -> dict[str, str]:
         """The text of each file, for a federation of this name."""
@@ -67,7 +66,8 @@ def for_images(folder: Path) -> Template:
     if len(subfolders) < 2:
         raise click.UsageError(f"{folder} must have one subfolder for each class, as in {folder / 'cat' / '1.jpg'}")
     click.echo(f"classes: {listed(each.name for each in subfolders)}")
-    return Template("images", "images", ("torch", "PIL"), {"PARAMETERS": quoted({"data": str(folder)})}, "IMAGE")
+    replacements = {"PARAMETERS": quoted({"data": str(folder)})}
+    return Template("images", "images", ("torch", "PIL"), replacements, "trained/best.safetensors IMAGE")
 
 
 def for_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> Template:
@@ -86,7 +86,8 @@ def for_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> 
         click.echo(f"classes: {listed(classes)}")
     else:
         replacements["DEVIATION = 0.0, 1.0"] = "DEVIATION = {}, {}".format(*_target_scale(targets))
-    return Template("classification" if classes else "regression", "torch", ("torch",), replacements, "TABLE")
+    kind = "classification" if classes else "regression"
+    return Template(kind, "torch", ("torch",), replacements, "trained/best.safetensors TABLE")
 
 
 def _subfolders(folder: Path) -> list[Path]:

@@ -37,11 +37,15 @@ def test_a_new_federation_learns(framework: str, tmp_path: Path) -> None:
     assert int(correct[1]) >= 94
 
 
-def predictions(folder: Path, unseen: str, *options: str) -> list[str]:
-    """Train a new project, and return what it predicts for each example in `unseen`."""
-    run(folder, "-m", "metisfl", "new", "mine", *options)
+def train_and_predict(folder: Path, unseen: str, *options: str) -> str:
+    """Returns what predict.py prints for `unseen`, with the model that `metisfl new` recommends."""
+    (model,) = re.findall(r"python predict.py (\S+)", run(folder, "-m", "metisfl", "new", "mine", *options))
     assert "warning" not in run(folder / "mine", "-m", "metisfl", "run", ".", "--output", "trained")
-    return re.findall(r": (\S+)", run(folder / "mine", "predict.py", "trained/model.safetensors", f"../{unseen}"))
+    return run(folder / "mine", "predict.py", model, f"../{unseen}")
+
+
+def predictions(folder: Path, unseen: str, *options: str) -> list[str]:
+    return re.findall(r": (\S+)", train_and_predict(folder, unseen, *options))
 
 
 @pytest.mark.slow
@@ -88,3 +92,21 @@ def test_a_large_numeric_target_is_learned_about_as_well_as_by_least_squares(tmp
     predicted = np.array(predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "cost"), float)
     reference = LinearRegression().fit(x[100:], y[100:]).predict(x[:100])
     assert np.linalg.norm(predicted - y[:100]) < 1.1 * np.linalg.norm(reference - y[:100])
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_a_noisy_table_gets_probabilities_about_as_good_as_those_of_logistic_regression(tmp_path: Path) -> None:
+    import pandas as pd
+    from sklearn.linear_model import LogisticRegression
+
+    random = np.random.default_rng(0)
+    x = pd.DataFrame(random.normal(size=(1600, 20))).add_prefix("x")
+    y = np.where(x["x0"] + random.logistic(size=len(x)) > 0, "ill", "well")
+    x.assign(outcome=y)[:600].to_csv(tmp_path / "all.csv", index=False)
+    x[600:].to_csv(tmp_path / "unseen.csv", index=False)
+    printed = train_and_predict(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "outcome")
+    labels, probabilities = np.transpose(re.findall(r": (\S+) with probability (\S+)", printed))
+    brier_score = np.mean((probabilities.astype(float) - (labels == y[600:])) ** 2)
+    reference = LogisticRegression().fit(x[:600], y[:600]).predict_proba(x[600:])[:, 0]
+    assert brier_score < 1.1 * np.mean((reference - (y[600:] == "ill")) ** 2)

@@ -11,6 +11,9 @@ spec:
     epochs: 2
     batchSize: 16
     learningRate: "0.001"
+  # Later rounds can overfit, so the run also saves the version with the lowest held-out loss as best.safetensors.
+  evaluation:
+    best: {metric: loss, goal: Minimise}
   termination:
     maxRounds: 20
   learnerGroups:
