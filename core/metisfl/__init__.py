@@ -20,7 +20,7 @@ __all__ = [
     "submit",
 ]
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 if original_is_installed():
     raise ImportError(MIXED)

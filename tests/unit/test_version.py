@@ -26,7 +26,7 @@ def test_package_charts_and_citation_have_the_same_version() -> None:
 
 
 def test_the_changelog_describes_this_version() -> None:
-    assert __version__ in re.findall(r"^## (.+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert __version__ in re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 
 
 def test_refusals_do_not_ask_for_a_release_that_does_not_exist() -> None:
