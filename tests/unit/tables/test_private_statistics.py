@@ -69,7 +69,7 @@ def test_one_more_row_or_person_moves_each_sum_by_at_most_its_sensitivity(seed, 
 
 def test_a_question_about_another_column_is_refused():
     units = Units(TABLE, columns_of(np.random.default_rng(0), 5), np.arange(5))
-    with pytest.raises(SumError, match="no number 'cost' with min and max"):
+    with pytest.raises(SumError, match="no numeric column 'cost' with min and max"):
         PrivateDeviations(centres={"cost": 0}).exact_answer(units)
 
 
