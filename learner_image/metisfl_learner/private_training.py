@@ -122,8 +122,8 @@ class PrivateTraining:
         return self._sizes
 
     def units(self, batch: NDArray[np.int64]) -> list[NDArray[np.int64]]:
-        """Split the latest batch into the rows of each unit (example or person). Raises ValueError in the same case as
-        `sizes`."""
+        """Split the latest batch into the rows of each unit (example or person). Raises ValueError if the unit is
+        Person, and `batch` has a different number of rows than the latest batch."""
         return np.split(batch, np.cumsum(self.sizes(len(batch))))[:-1]
 
     def noise(self, shape: Shape) -> NDArray[np.float64]:
