@@ -63,7 +63,7 @@ OTHERS_STRESS = (
     Setup("flower", "simulation engine", options=("--simulation",), most_bytes=2_500_000_000),
     Setup("nvflare", "simulator, pauses cut to 0.1 s", short_waits=True, most_learners=50, most_bytes=1_000_000_000),
 )
-"""Each system in its fastest set-up, at the sizes that fit into 24 GiB."""
+"""Each system in its fastest set-up, at the sizes that are expected to fit into 24 GiB."""
 
 STRESS = (SAME_WORK, DEFAULT, *OTHERS_STRESS)
 

@@ -108,7 +108,7 @@ class Comparison:
         if setup.most_learners is not None and work.learners > setup.most_learners:
             raise CompareError(f"processes for each of {work.learners} learners are too many for this machine")
         if setup.most_bytes is not None and work.learners * work.model_bytes > setup.most_bytes:
-            raise CompareError(f"its copies of {work.learners} models need more memory than this machine has")
+            raise CompareError(f"its copies of {work.learners} models are not expected to fit into memory")
         return measure(self._pythons[setup.system], mode, setup, work)
 
 
