@@ -51,7 +51,7 @@ OTHERS_ROUNDS = (
 
 ROUNDS = (
     DEFAULT,
-    SAME_WORK,
+    Setup("metisfl", "clear text, nothing stored"),
     Setup("metisfl", "the same, a process per learner", options=("--process-per-learner",), most_learners=50),
     Setup("sockets", "models out and updates back, nothing else"),
     Setup("sockets", "the same with mutual TLS", options=("--tls",)),

@@ -110,7 +110,7 @@ def _axis(path: Path) -> Iterator[Any]:
         axis.spines[["top", "right"]].set_visible(False)
         yield axis
         entries = len(axis.get_legend_handles_labels()[1])
-        figure.legend(loc="outside lower center", ncols=entries if entries <= 5 else 2, frameon=False)
+        figure.legend(loc="outside lower center", ncols=3 if entries <= 5 else 2, frameon=False)
         path.parent.mkdir(parents=True, exist_ok=True)
         figure.savefig(path, metadata={"Date": None})
 
