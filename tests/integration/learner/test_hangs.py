@@ -51,7 +51,8 @@ class Mine(Learner):
         hang("c")
 """
 WITHOUT_PAUSES = f"import runpy; runpy.run_path({pauses.__file__!r}, run_name='__main__')"
-HASTE = {"parameters": {"cancelSeconds": "2"}, "lease": pb.Lease(seconds=1)}
+# The learner is unresponsive from the end of the lease until it exits, and a heartbeat must fall into that time.
+HASTE = {"parameters": {"cancelSeconds": "3"}, "lease": pb.Lease(seconds=1)}
 TRAINING = pb.Training(epochs=1, batch_size=4, learning_rate=0.1, seed=1)
 
 
