@@ -25,6 +25,7 @@ import numpy as np
 import psutil
 
 from benchmarks.experiments.runs import LIMIT_SECONDS, ROOT
+from metisfl_bench.memory import peak_bytes
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
 
 WARM_UP_ROUNDS = 3
@@ -55,8 +56,7 @@ def measure(learners: int, parameters: int, rounds: int, variables: dict[str, st
         before = _clocks(_controller_after(run, folder, WARM_UP_ROUNDS))
         controller = _controller_after(run, folder, WARM_UP_ROUNDS + rounds)
         each = [(now - then) / rounds for now, then in zip(_clocks(controller), before, strict=True)]
-        peak = Path(f"/proc/{controller.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
-        return [*each, int(peak) * 1024 / 1e6]
+        return [*each, peak_bytes(controller.pid) / 1e6]
 
 
 def measure_lock(learners: int, parameters: int, rounds: int, py_spy: str) -> float:

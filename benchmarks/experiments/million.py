@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import resource
 import subprocess
 import sys
@@ -16,6 +15,7 @@ import click
 import yaml
 
 from benchmarks.experiments.runs import LIMIT_SECONDS, ROOT
+from metisfl_bench.memory import peak_bytes
 
 EXAMPLE = ROOT / "examples" / "phones"
 POLL_SECONDS = 0.1
@@ -25,8 +25,7 @@ def peaks_below(pid: int) -> dict[int, int]:
     """The largest resident memory so far of a process and of its descendants, in bytes by process id."""
     peaks = {}
     with suppress(OSError):  # it has just ended
-        if found := re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text()):
-            peaks[pid] = 1024 * int(found[1])
+        peaks[pid] = peak_bytes(pid)
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
             for child in children.read_text().split():
                 peaks |= peaks_below(int(child))

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import psutil
 
+from metisfl_bench.memory import peak_bytes
 from metisfl_learner import script
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -22,10 +23,6 @@ _MODULE = "benchmarks.experiments.sharded_scripts"
 _TORCHRUN = ["-m", "torch.distributed.run", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0"]
 _TORCHRUN += ["--local-addr=127.0.0.1", "--nproc-per-node=2"]
 _WIDTH, _ROUNDS = 2000, 3
-
-
-def _peak(pid: int) -> int:
-    return 1024 * int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])
 
 
 def as_rank(parameters: int, folder: Path) -> None:
@@ -44,11 +41,11 @@ def as_rank(parameters: int, folder: Path) -> None:
         optimizer.zero_grad()
         model(torch.randn(2, _WIDTH)).square().mean().backward()
         optimizer.step()
-    peaks = {"rank": _peak(os.getpid())}
+    peaks = {"rank": peak_bytes(os.getpid())}
     if script.context().federation:
         parents = psutil.Process().parents()
         guard = next(each for each in parents if any(part.endswith("process_guard.py") for part in each.cmdline()))
-        peaks["learner"] = _peak(guard.ppid())
+        peaks["learner"] = peak_bytes(guard.ppid())
     (folder / f"peak-{torch.distributed.get_rank()}.json").write_text(json.dumps(peaks))
     torch.distributed.destroy_process_group()
 

@@ -17,6 +17,7 @@ from typing import Any
 import httpx
 
 from metisfl.variables import ControllerVariable
+from metisfl_bench.memory import memory_bytes
 
 START_SECONDS = 120.0
 STOP_SECONDS = 20.0
@@ -178,10 +179,10 @@ class Controller:
     def memory(self, what: str) -> int:
         """`VmRSS`, `VmHWM` or `RssAnon`, in bytes."""
         self.process.check()
-        for line in Path(f"/proc/{self._pid}/status").read_text().splitlines():
-            if line.startswith(f"{what}:"):
-                return int(line.split()[1]) * 1024
-        raise BenchError(f"the kernel does not tell {what}")
+        try:
+            return memory_bytes(self._pid, what)
+        except OSError as error:
+            raise BenchError(f"cannot read the controller's memory: {error}") from error
 
     def _answer(self, path: str) -> httpx.Response:
         self.process.check()

@@ -19,6 +19,7 @@ from benchmarks.compare.systems.main import main
 from benchmarks.compare.work import Work
 from metisfl.host.allocator import keep_chunk_memory
 from metisfl_bench.cpu_time import CpuLog
+from metisfl_bench.memory import peak_bytes
 
 CONTROLLER = "benchmarks.compare.systems.metisfl_cpp_controller"
 
@@ -53,14 +54,11 @@ def _rounds(work: Work, python: str, deadline: float) -> dict[str, Any]:
         except TimeoutError:
             raise CompareError(f"the rounds were not done within {work.seconds:g} s, start included") from None
         cpu_seconds = cpu.between([controller.pid], *result.pop("span")) / work.repetitions
-        return {**result, "server_cpu_seconds": cpu_seconds, "server_peak_bytes": _peak_bytes(controller.pid)}
-
-
-def _peak_bytes(process: int) -> int:
-    _, found, rest = Path(f"/proc/{process}/status").read_text().partition("VmHWM:")
-    if not found:
-        raise AttemptError("its controller crashed after the last round")
-    return 1024 * int(rest.split()[0])
+        try:
+            peak = peak_bytes(controller.pid)
+        except OSError as error:
+            raise AttemptError("its controller crashed after the last round") from error
+        return {**result, "server_cpu_seconds": cpu_seconds, "server_peak_bytes": peak}
 
 
 if __name__ == "__main__":
