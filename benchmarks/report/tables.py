@@ -100,10 +100,10 @@ def fanin(results: Path) -> str:
         [f"First round of {everyone}", words.seconds(result["round_of_all_seconds"])],
         [f"Second round of {everyone}", words.seconds(result["second_round_of_all_seconds"])],
         [f"Round of {some}", words.seconds(result["round_seconds_median"])],
-        ["The same calls to a server that only answers", words.seconds(result["bare_seconds_median"])],
+        ["The same gRPC calls to a server that does no work", words.seconds(result["bare_seconds_median"])],
     ]
     if costs := result.get("milliseconds_per_learner"):
-        for whose, key in (("Controller's", "controller_cpu"), ("Load's", "load_cpu")):
+        for whose, key in (("Controller's", "controller_cpu"), ("Load generator's", "load_cpu")):
             times = (words.seconds(costs[each][key] / 1000) for each in ("participants", "second_of_all"))
             rows.append([f"{whose} CPU time per learner, with {some} and {everyone}", " and ".join(times)])
     return words.table([f"With {words.count(result['parameters'])} parameters", "Result"], rows)

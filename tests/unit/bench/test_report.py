@@ -66,11 +66,11 @@ def test_figures_come_from_the_files(tmp_path: Path) -> None:
 
     text = page.render(tmp_path, tmp_path / "images")
 
-    assert all(figure in text for figure in ("93 % of the rate", "30 GB/s", "the share is 41 %"))
+    assert all(figure in text for figure in ("93 % of the rate", "30 GB/s", "aggregation reaches 41 %"))
     assert row(text, "Round of 1,000 learners")[1] == "1 s"
     per_learner = "CPU time per learner, with 1,000 learners and 10,000 learners"
     assert row(text, f"Controller's {per_learner}")[1] == "1.1 ms and 1.3 ms"
-    assert row(text, f"Load's {per_learner}")[1] == "500 µs and 700 µs"
+    assert row(text, f"Load generator's {per_learner}")[1] == "500 µs and 700 µs"
     assert row(text, "Float32")[1:] == ["1 GB/s", "6 GB/s", "800 ms"]
 
 
@@ -154,8 +154,8 @@ def test_the_stress_test_shows_each_figure_and_names_a_faster_system(tmp_path: P
     assert row(stress.memory(measured), "10 × 10M")[1:] == ["300 MB", "300 MB", "—", "2 GB", "—"]
     assert row(stress.phases(measured), "10 × 10M")[1:] == ["500 ms", "750 ms", "50 ms", "200 ms"]
     readme = page.with_figures(page.BEGIN + page.END, tmp_path)
-    assert "With the same work, no other system is faster" in readme
-    assert "Compared with that, Flower is faster at 10 × 10M." in readme
+    assert "without storing models,\n  no other system is faster" in readme
+    assert "With these defaults, Flower is faster at 10 × 10M." in readme
 
 
 def test_each_result_is_listed_with_its_commit_and_machine(tmp_path: Path) -> None:
