@@ -43,15 +43,16 @@ class ProblemReason(StrEnum):
     TOO_FEW_EVENTS = "TooFewEvents"
     """If there are fewer than ten events for each term, this is only a caution, and the result is complete. If there
     are fewer than minCount events, the model, or the curve and its test, are withheld. For Binomial, the same limit
-    applies to non-events. The limit applies to all rows together, and to each curve. If a model has only one column, it
-    also applies to each value of that column, and then covers every Glm whose outcome is 0 or 1."""
+    applies to non-events. The limit applies to all rows together, and to each curve. If a model has only one predictor
+    column, the limit also applies to each value of that column. This last rule holds for every Glm whose outcome is 0
+    or 1, whatever its family."""
     SMALL_GROUP = "SmallGroup"
     """A value of a categorical column occurs in fewer than minCount rows. A table hides cells, and KaplanMeier
     withholds the curve and the tests. A regression hides the value's coefficient, or the whole model if the column is
     part of an interaction."""
     FEW_ROWS_DOMINATE = "FewRowsDominate"
-    """Fewer than minCount rows account for nearly all of a numeric column, or of a linear combination of a model's
-    columns. The mean or the model would reveal their values, and is withheld."""
+    """Fewer than minCount rows account for nearly all of the variance of a numeric column, or of a linear combination
+    of a model's columns. The mean or the model would reveal their values, and is withheld."""
     FEW_SITES = "FewSites"
     """The study uses masks, and a group, a value or a combination of a model's columns occurs at fewer than
     minContributors sites."""
@@ -72,9 +73,9 @@ class ProblemReason(StrEnum):
     COARSE_TIMES = "CoarseTimes"
     """Rounding to multiples of timeStep makes many times equal."""
     COARSE_BINS = "CoarseBins"
-    """The values of a column lie on such different scales that the bins of trees or quartiles merge many of them. This
-    happens if sites use two different units, or with values such as viral loads, whose lower quartile is small compared
-    with the rounding."""
+    """The values of a column differ so much in magnitude that many of them fall into the same histogram bin when trees
+    or quartiles are computed. This happens if sites use two different units. It also happens with very skewed values
+    such as viral loads, whose lower quartile is then rounded coarsely, or to 0."""
     COUNTS_WITHHELD = "CountsWithheld"
     """The numbers of rows and events are rounded or hidden for some values of categorical columns, or the model's total
     number of events is hidden."""
@@ -98,7 +99,8 @@ class ProblemReason(StrEnum):
     because the model has more than 80 terms."""
     NO_WEIGHTS = "NoWeights"
     """A weighted analysis has no result, for one of three causes. The propensity model lacks an estimate; a treatment
-    group has too few effective rows or sites; or only a few rows of a group have weights on one side of weights.max."""
+    group has too few effective rows or sites; or only a few rows of a group have weights above weights.max, or only a
+    few have weights below it."""
     WEIGHTS_CAPPED = "WeightsCapped"
     """Some weights were lowered to weights.max."""
     WEIGHTS_OF_OTHER_ROWS = "WeightsOfOtherRows"

@@ -22,8 +22,8 @@ class WarningReason(StrEnum):
     LEARNER_LOST = "LearnerLost"
     """A learner that had contributed has failed or stopped responding, and rounds were committed without it. With
     masks, a learner that restarts before its upload can still take part, because all learners then exchange new keys
-    and upload again, at most once in a round. With differential privacy or overSelect, or if a contributor has left,
-    the learners repeat this exchange only if the round would otherwise miss its quorum."""
+    and upload again, at most once in a round. With differential privacy or overSelect, or if a contributing learner has
+    left, the learners repeat this exchange only if the round would otherwise miss its quorum."""
     TASK_FAILED = "TaskFailed"
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
     TASK_REPEATED = "TaskRepeated"
@@ -35,12 +35,12 @@ class WarningReason(StrEnum):
     selection Poisson, whose participants are secret, or in a simulation whose clients take turns to connect."""
     MODEL_DIVERGED = "ModelDiverged"
     """The loss indicates that the final model is unusable. One of four conditions holds. (1) The final loss is NaN or
-    infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and more than four times
-    the lowest loss, or 1.5 times if the training loss has risen too. (4) The training loss has grown tenfold, and the
-    held-out loss has fallen by less than 10 %. If different learners evaluate each version, as with partial
-    participation, a limit of ten times the first loss replaces (2) and (3). The check uses the metric `loss`, or
-    another whose name ends with `loss`, or else the training loss of the first and last round. A run that reports no
-    loss, such as one with private metrics, is not checked."""
+    infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and is also more than
+    four times the lowest loss. If the training loss has risen too, 1.5 times the lowest loss is enough. (4) The
+    training loss has grown tenfold, and the held-out loss has fallen by less than 10 %. If different learners evaluate
+    each version, as with partial participation, a limit of ten times the first loss replaces (2) and (3). The check
+    uses the metric `loss`, or another whose name ends with `loss`, or else the training loss of the first and last
+    round. A run that reports no loss, such as one with private metrics, is not checked."""
     UPDATE_REFUSED = "UpdateRefused"
     """The controller, or in a swarm the learner that merges, could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"
@@ -53,7 +53,8 @@ class WarningReason(StrEnum):
     """An evaluator was too slow, and skipped some versions. This affects the evaluators' mean, the choice of the best
     version, or when the run ends."""
     POOLED_METRICS_INCOMPLETE = "PooledMetricsIncomplete"
-    """A pooled metric does not include a learner that has withheld its sums, or whose sums were not finite."""
+    """A metric that is computed from sums over all sites, such as auc, leaves out a learner that withheld its sums, or
+    whose sums were not finite."""
     MODEL_UNCHANGED = "ModelUnchanged"
     """After a round, the model is exactly the same as before it."""
     TARGET_REACHED_UNTRAINED = "TargetReachedUntrained"
@@ -77,9 +78,10 @@ class WarningReason(StrEnum):
     """Swarm: a learner was lost, was late or failed in its turn to merge, so the next learner was asked to merge the
     updates."""
     SETTINGS_CHANGED = "SettingsChanged"
-    """Fields that normally cannot change differ from those in the archive or volume claim from which the run continues,
-    or were changed before version 0 existed. The warning also occurs if `--resume` continues a run with other settings.
-    The message then lists them, with the first round in which they applied."""
+    """Fields that are normally immutable have changed. Either they differ from the values in the archive or volume
+    claim from which the run continues, or they were edited before the initial model existed. The warning also occurs if
+    `--resume` continues a run with other settings. The message then lists them, with the first round in which they
+    applied."""
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"
@@ -91,11 +93,11 @@ class WarningReason(StrEnum):
     that joined late may be an earlier learner under a new name, which has not reported its last training task or has
     already evaluated the same version."""
     STATE_NOT_STORED = "StateNotStored"
-    """A custom rule changes a class attribute or a global variable, which a restart of the controller loses."""
+    """A custom rule changes a class attribute or a global variable. The change is lost if the controller restarts."""
     CHANGE_IGNORED = "ChangeIgnored"
     """The controller cannot use its changed configuration, and continues with the earlier one."""
     CODE_CHANGED = "CodeChanged"
-    """The code in learner.sourceRef was replaced after some rounds, or a learner has returned with other code."""
+    """The code in learner.sourceRef was replaced after some rounds, or a learner has rejoined with different code."""
     CODE_DIFFERS = "CodeDiffers"
     """Learners have joined with different code. Set learner.sameCode to refuse such learners."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
@@ -127,13 +129,15 @@ class WarningReason(StrEnum):
     ANALYSIS_PROBLEM = "AnalysisProblem"
     """A result of spec.analyses lists problems, such as separation, collinear terms or rows that were left out."""
     STATISTICS_TOO_NOISY = "StatisticsTooNoisy"
-    """Private statistics: the noise is larger than the spread of a column, which is therefore scaled too little."""
+    """Private statistics: the noise is larger than the spread of a column. The column is therefore divided by an upper
+    bound on its spread, and its scaled values may be too small."""
     TOO_FEW_ROWS = "TooFewRows"
     """Private metrics: a metric is not shown, because the noise would give it an error above 0.05."""
     SPLIT_BY_POSITION = "SplitByPosition"
     """A run or a learner of an earlier release holds out rows by their position, so its tables must not change."""
     SCALING_CHANGED = "ScalingChanged"
-    """The file of spec.initialModel was trained on a table that was scaled, filled or derived differently."""
+    """The model in spec.initialModel was trained with different scaling, different replacements for missing values, or
+    different derived columns."""
     TERMINATION_METRIC_MISSING = "TerminationMetricMissing"
     """No learner or evaluator reports the metric that a criterion of spec.termination depends on."""
     SELECTION_METRIC_MISSING = "SelectionMetricMissing"
@@ -187,8 +191,8 @@ class WarningReason(StrEnum):
     """A value such as 0 is declared to mean "missing" in all columns of a table, but it is also a valid value in some
     of them."""
     VALUES_BEYOND_BOUNDS = "ValuesBeyondBounds"
-    """With private statistics or metrics, values beyond a column's declaration are clipped. Only the site's log and
-    `metisfl check` show this warning."""
+    """With private statistics or metrics, values outside a column's declared bounds are clipped. Only the site's log
+    and `metisfl check` show this warning."""
     SHEET_IGNORED = "SheetIgnored"
     """Only one sheet of a site's workbook is read, but another sheet may also hold data: it has at least half as many
     of the declared columns."""
@@ -206,10 +210,12 @@ class WarningReason(StrEnum):
     TABLE_NOT_COUNTED = "TableNotCounted"
     """A learner reads several tables, and only the first one is in the statistics."""
     PERSONS_NOT_COUNTED = "PersonsNotCounted"
-    """The distinct persons in a site's table were not counted, so a statistic or a cell of a confusion matrix may be
-    based on fewer than minCount persons. This happens with a site of release 0.3.0, and for confusion matrices in a
-    study without exact statistics. The persons of evaluators, and of learners that join late, are not counted either.
-    Such evaluators and learners warn if their own data would need a higher threshold."""
+    """Persons can have several rows, and the threshold for hiding small counts was computed without counting the rows
+    of some persons. A statistic or a cell of a confusion matrix may therefore describe fewer than minCount persons. The
+    controller warns if a learner takes part in the statistics but does not report how many rows its persons have,
+    because it has stopped responding or runs release 0.3.0. A learner or evaluator warns if it sends a confusion matrix
+    and its own held-out rows would need a higher threshold. That can happen to evaluators, to learners that join late,
+    and if table.statistics is Disabled or Private."""
     BUDGET_RECORD_LOST = "BudgetRecordLost"
     """A learner no longer knows how much privacy budget it has spent, because its state directory was lost or restored
     from a backup. The controller knows only a part of that amount, so the reported ε is a lower bound."""
@@ -219,13 +225,15 @@ class WarningReason(StrEnum):
     NOISE_RAISED = "NoiseRaised"
     """A site adds more noise than the federation asks for, in order to stay within its own remaining privacy budget."""
     METRICS_WITHHELD = "MetricsWithheld"
-    """A site does not send metrics of fewer examples than its policy's minExamples, or private metrics that its
-    policy or the budget does not allow."""
+    """A site does not send some metrics, for one of these causes. They are based on fewer examples than its policy's
+    minExamples; they would reveal a count below table.minCount; or they are differentially private metrics that its
+    policy or the privacy budget does not allow."""
     CALIBRATION_MERGED = "CalibrationMerged"
     """A site has merged calibration bins to give each at least table.minCount rows. The exact calibration error is
     therefore unknown, and the upper bound calibration_at_most is reported instead. The bound is the mean of the sites'
-    own errors, with 0.01 added for each site that did not warn. A site policy that allows the metric calibration also
-    allows calibration_at_most."""
+    own calibration errors. For a site that did not give this warning, 0.01 is added to its error, because merging can
+    have changed the error by that much. A site policy that allows the metric calibration also allows
+    calibration_at_most."""
     STEPS_NOT_OBSERVED = "StepsNotObserved"
     """A site's policy sets a minimum number of examples for training or for a batch. The learner cannot fully enforce
     it, because it cannot see which examples the training loop uses in each step."""
@@ -233,18 +241,21 @@ class WarningReason(StrEnum):
     """scikit-learn: the estimator normally takes one step for each example. To comply with the site's minBatchSize, it
     takes the mean of these steps for each batch instead."""
     BASELINE_WITHHELD = "BaselineWithheld"
-    """A learner trained no local baseline, because it has differential privacy or runs a script."""
+    """A learner did not train the comparison model of evaluation.localBaseline, because it uses differential privacy or
+    runs a script."""
     METRICS_NOT_MASKED = "MetricsNotMasked"
     """A site's policy requires masks, but also allows the site to send its exact metrics. Masks do not hide metrics."""
     SCORES_NOT_MASKED = "ScoresNotMasked"
-    """Updates are protected, but the histograms behind auc have neither masks nor noise."""
+    """Updates are protected, but the histograms of scores from which auc is computed have neither masks nor noise."""
     GROUP_OUTDATED = "GroupOutdated"
-    """The federation has changed, and the group of an external aggregator still uses the earlier parameters."""
+    """The federation has changed, but the learners behind an external site's aggregator still use the earlier
+    parameters. Run `metisfl join` again at that site."""
     GROUP_NOT_MASKED = "GroupNotMasked"
     """The learners behind an external site's aggregator do not mask their updates, because there are too few of them,
     or because the aggregator's own uploads are not masked."""
     GROUP_SETTINGS_UNKNOWN = "GroupSettingsUnknown"
-    """The controller is of an older release and sends no settings for groups, so the group does not apply them."""
+    """The controller runs an older release that does not send an aggregator the settings for its group of learners, so
+    the group does not apply these settings."""
 
     # Learners: examples and settings
 
@@ -253,7 +264,8 @@ class WarningReason(StrEnum):
     EXAMPLES_REPEATED = "ExamplesRepeated"
     """Several learners of a local run train on the same examples, which therefore count several times."""
     CLASSES_DIFFER = "ClassesDiffer"
-    """A label means different classes in two data sets, for example because the test folder lacks a class."""
+    """The same label stands for different classes in two data sets, for example because the test folder lacks a
+    class."""
     PARAMETER_NOT_READ = "ParameterNotRead"
     """A parameter was not read by any learner or evaluator that received it, so its name may be misspelt."""
     SETTING_IGNORED = "SettingIgnored"
@@ -263,20 +275,22 @@ class WarningReason(StrEnum):
     """Flower: the Federation file sets a field of spec.training to its default value, and the app's pyproject.toml has
     another value. The app's value is used."""
     TRAINED_OUTSIDE_MODEL = "TrainedOutsideModel"
-    """PyTorch: an optimiser trains tensors that are neither sent nor personal, such as a classifier in the loss."""
+    """PyTorch: an optimiser trains tensors outside the model, such as a classifier inside the loss function. They are
+    neither sent to the controller nor kept as personal layers."""
     METRIC_OF_LOCAL_MODEL = "MetricOfLocalModel"
     """Lightning: a module logs the best value of a metric so far. That value was reached by the site's locally trained
-    model, and by no version of the global model."""
+    model, not by any version of the global model."""
 
     # Learners: scripts
 
     RANKS_DISAGREE = "RanksDisagree"
-    """The ranks of a script return different metrics without their numbers of examples, so only rank 0 counts."""
+    """The ranks of a script return different metrics without their numbers of examples, so only the metrics of rank 0
+    are reported."""
     SCRIPT_RESTARTED = "ScriptRestarted"
     """A script was started again, and does not continue exactly where it stopped, for example because its optimiser is
     not listed in `keep`."""
     SCRIPT_HANGS = "ScriptHangs"
-    """A script did not finish a cancelled task within parameter cancelSeconds, and was stopped."""
+    """A script did not finish a cancelled task within the time set by the parameter cancelSeconds, and was stopped."""
     SCRIPT_SETTINGS_IGNORED = "ScriptSettingsIgnored"
     """The federation sets training.steps, batchSize or learningRate, and a script's loop uses its own."""
 
@@ -333,19 +347,22 @@ class WarningReason(StrEnum):
     FLOAT16_OPTIMIZER = "Float16Optimizer"
     """Keras: the model has float16 variables, in which the optimizer's squared gradients become 0."""
     MONITOR_UNAVAILABLE = "MonitorUnavailable"
-    """Keras: a callback monitors a validation metric, which it never gets."""
+    """Keras: a callback monitors a validation metric that is never computed, because fit() gets no validation data."""
     STATISTICS_IN_PARAMETERS = "StatisticsInParameters"
     """JAX: `params` contains batch_stats, so training does not update them as running statistics."""
     EVALUATED_IN_TRAINING_MODE = "EvaluatedInTrainingMode"
-    """JAX: the held-out loss comes from the training's loss function, with its dropout or batch statistics."""
+    """JAX: the held-out loss is computed with the loss function for training, so any dropout or batch statistics behave
+    as in training."""
     GLOBAL_MODEL_IGNORED = "GlobalModelIgnored"
-    """A solver of scikit-learn ignores the global model, or a PyTorch module uses other values after loading it."""
+    """A solver of scikit-learn ignores the global model, or a PyTorch module does not have the global model's weights
+    after load_state_dict()."""
     CLASSES_BALANCED_LOCALLY = "ClassesBalancedLocally"
     """scikit-learn: class_weight='balanced' balances only the classes that a site has, and the site lacks some."""
     SITE_DIFFERENCES_IGNORED = "SiteDifferencesIgnored"
     """scikit-learn: the estimator centres each site's examples, so it cannot learn from differences between sites."""
     SCALER_DOES_NOT_FIT = "ScalerDoesNotFit"
-    """scikit-learn: the federation's scaler makes some of a site's columns far too large."""
+    """scikit-learn: the federation's shared scaler produces far too large values in some of a site's columns, so
+    training may diverge."""
     BUFFERS_TRAINABLE = "BuffersTrainable"
     """Flower: the federation's initial model treats buffers, such as BatchNorm statistics, as trainable parameters. A
     server optimiser, overlap or a lossy codec would therefore change them."""
@@ -353,9 +370,11 @@ class WarningReason(StrEnum):
     """The federation was started with an older release that misclassified some of the model's tensors as parameters,
     statistics or constants. Clipping, server optimisers and codecs treat these tensors wrongly."""
     PARAMETER_NOT_IN_STATE = "ParameterNotInState"
-    """PyTorch: a parameter needs a gradient, but the model's state_dict() does not have it."""
+    """PyTorch: a parameter needs a gradient, but is missing from the model's state_dict(), so it is not federated as a
+    parameter."""
     FROZEN_TENSOR_CHANGED = "FrozenTensorChanged"
-    """PyTorch: training has changed a frozen tensor, so the metrics are not those of the final model."""
+    """PyTorch: training has changed a frozen tensor. The change is not sent to the controller, so the reported metrics
+    do not describe the final model."""
     STEPS_ROUNDED = "StepsRounded"
     """The model's weights have 16 bits, and most steps of the first round were too small to change them."""
     INTEGERS_ROUNDED = "IntegersRounded"
