@@ -342,6 +342,13 @@ def test_the_other_tasks_of_a_slurm_job_are_not_part_of_the_training(monkeypatch
     assert_equal(federate(lambda site: LightningLearner(site, Plain(), LOADER, LOADER), tmp_path).final, expected)
 
 
+def test_a_learner_on_a_machine_with_slurm_is_not_advised_to_use_srun(monkeypatch, tmp_path, recwarn):
+    (tmp_path / "srun").touch(mode=0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    federate(lambda site: LightningLearner(site, Plain(), LOADER, LOADER), tmp_path)
+    assert not [warning for warning in recwarn if "`srun`" in str(warning.message)]
+
+
 SCHEDULERS = {
     "cosine": lambda optimizer, epochs: lr_scheduler.CosineAnnealingLR(optimizer, epochs),
     "one cycle": lambda optimizer, epochs: lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=epochs),

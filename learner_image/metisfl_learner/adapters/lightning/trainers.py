@@ -41,6 +41,7 @@ _LENGTHS = ("max_epochs", "max_steps", "estimated_stepping_batches")
 _IRRELEVANT_WARNINGS = (
     ".*does not have many workers",
     ".*available but not used",
+    "The `srun` command is available",
     "You defined a `validation_step` but have no `val_dataloader`",
     r"`isinstance\(treespec, LeafSpec\)` is deprecated",
 )
