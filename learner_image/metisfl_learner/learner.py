@@ -51,9 +51,9 @@ class TaskCancelled(BaseException):
 
     If the code has not returned 20 seconds after its task was cancelled, the log shows its stack, and the federation
     continues without this learner. After half an hour (parameter `cancelSeconds`), the learner ends with exit status 7.
-    If the task had already run for longer than that, the learner waits for as long as it had run. Code that holds
-    Python's global interpreter lock also stops the learner's heartbeats to the controller. Such a process has to be
-    killed.
+    If the task had run for longer than that before it was cancelled, the limit is the task's running time instead: a
+    task that is cancelled after two hours gets two more hours. Code that holds Python's global interpreter lock also
+    stops the learner's heartbeats to the controller. Such a process has to be killed.
     """
 
 
@@ -177,15 +177,17 @@ class LearnerContext:
     ) -> Table:
         """Read the columns of `spec.table` by their names, and prepare them for a model (docs/tables/columns.md).
 
-        `source`: the path of a file in a supported format, such as CSV, Excel or Parquet, or a pandas DataFrame.
-        `held_out`: the fraction of the rows that become `test`. The default is 0.2. A row never moves between `train`
-        and `test` because other rows have changed. An evaluator with a file of its own gets all rows as `test`
-        (docs/tables/statistics.md).
-        `fold`: instead of `held_out`, a pair (k, n) that holds out part k of n, counted from 0.
-        `divide`: all learners read the same table, and each keeps about an equal share of its rows, chosen by
-        `partition`. Equal rows go to the same learner, and so do the rows of one `table.person`.
-        `options`: how the file is written, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`. Parameters
-        such as `table.decimal` and `table.missing.chol` override them.
+        - `source`: the path of a file in a supported format, such as CSV, Excel or Parquet, or a pandas DataFrame.
+        - `held_out`: the fraction of the rows that become `test`. The default is 0.2. Changes to other rows never move
+          a row between `train` and `test`. An evaluator (a learner that only evaluates) gets all rows as `test` if it
+          has a file of its own (docs/tables/statistics.md).
+        - `fold`: an alternative to `held_out`. The pair (k, n) divides the rows into n folds, and holds out fold k,
+          counted from 0.
+        - `divide`: set this if all learners read the same table. Each learner then keeps about an equal share of the
+          rows, chosen by its `partition`. Identical rows go to the same learner, and so do all rows of one person if
+          `table.person` names a column that identifies persons.
+        - `options`: settings for parsing the file, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`.
+          The learner's parameters, such as `table.decimal` and `table.missing.chol`, override these options.
 
         Call this method in your learner's constructor. If the column statistics of all sites are not known yet, the
         method interrupts the constructor with an exception, and the constructor is called again later. So read the
@@ -194,11 +196,16 @@ class LearnerContext:
         A large table is read in up to four threads. The parameter `threads` can lower this number. If that parameter is
         not set, OMP_NUM_THREADS is the limit.
 
-        Unless parameter `table.evaluateOn` is set, the source decides which rows an evaluator uses. With `fold`, the
-        evaluator uses that fold. It uses all rows if its group's parameters name a path that no training group has, and
-        the held-out rows if it reads the same file as a training group. In the remaining cases, it warns with
-        `EvaluatorRows`: it uses all rows of a path that its site sets with `metisfl join -p`, and the held-out rows of
-        any other source, such as a DataFrame.
+        An evaluator is a learner that only evaluates. Its parameter `table.evaluateOn` says which rows it uses. Without
+        that parameter, the rows depend on the arguments of this method. If you pass `fold`, the evaluator uses that
+        fold. Otherwise, it uses all rows if `source` is a path that is in its own group's parameters, but not in those
+        of any group that trains. It uses the held-out rows if it reads the same file as a group that trains. In the
+        remaining cases, the evaluator cannot tell whether other learners train on its rows, and warns with
+        `EvaluatorRows`. It then uses all rows if its site has set the path with `metisfl join -p`, and the held-out
+        rows of any other source, such as a DataFrame.
+
+        If a site's policy requires differential privacy, an evaluator at that site uses only the held-out rows, unless
+        the site itself sets `table.evaluateOn=all`.
 
         Raises ValueError if the table does not match `spec.table`. The message names the row and the column.
         """
@@ -212,24 +219,27 @@ class LearnerContext:
         return table
 
     def set_persons(self, train: Any, test: Any = None) -> None:
-        """Declare which person each example belongs to, for differential privacy with unit Person. Other federations
-        ignore it.
+        """Declare which person each example belongs to, so that differential privacy can protect all examples of a
+        person together (`unit: Person`). In a federation without that setting, the call has no effect.
 
         `train`, `test`: the person's id (a number or a string) for each training example and each held-out example, in
         their order. No id may be in both `train` and `test`. The ids stay at the site. Call this method in your
-        learner's constructor. With `table.person`, the call is not needed if an adapter gets `table.train` and
-        `table.test` unchanged.
+        learner's constructor. You can omit the call if `spec.table.person` names the column with the ids, and you pass
+        `table.train` and `table.test` unchanged to an adapter such as `TorchLearner`.
         """
         self.person_ids.declare(train, test)
 
     def warn(self, reason: str, message: str, *, private: str = "", harmless: bool = False) -> None:
         """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.
 
-        `reason`: a fixed name in CamelCase, such as "RowsDropped". Raises ValueError for other text.
-        `message`: what happened and what to do. External sites send it only with `--share-errors`.
-        `private`: more text for the learner's log, which is never sent. Values from data or updates belong here.
-        `harmless`: set this if neither the warning's occurrence nor its message depends on the values of rows. With
-        private statistics or metrics, other warnings stay in the learner's log.
+        - `reason`: a fixed name in CamelCase, such as "RowsDropped". Raises ValueError for other text.
+        - `message`: what happened and what to do. A site outside the cluster sends this text to the controller only if
+          it has joined with `--share-errors`.
+        - `private`: additional text that is written to the learner's log, and is never sent. Values from data or
+          updates belong here.
+        - `harmless`: set this if neither the warning's occurrence nor its message depends on the values of rows. If the
+          federation's statistics or metrics are differentially private, only harmless warnings are sent to the
+          controller, and all others stay in the learner's log.
         """
         # File names can contain surrogates, which neither protobuf nor a log in UTF-8 accepts.
         message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
@@ -304,7 +314,8 @@ class TrainingTask:
 
     With differential privacy for persons, `batches` yields the rows of the sampled persons, and `privacy.noisy_mean`
     takes their gradients in that order. If you clip the gradients yourself, call `privacy.units(batch)` to get the rows
-    of each person. If your loop never groups the rows by person, the learner sends no update.
+    of each person. If your loop never groups the rows by person, it cannot have clipped each person's gradient, so the
+    learner refuses to send the update.
     """
 
     round: int
@@ -373,8 +384,9 @@ class TrainingTask:
         of the site's policy, it is merged with the previous batch. The method reports progress before each batch, and
         so may raise TaskCancelled.
 
-        With `privacy`, batches are random samples instead, whose sizes vary and may be 0. With unit Person, a batch has
-        the rows of a sample of the persons, and `batch_size` and epochs count persons.
+        With differential privacy, each batch is a random sample, whose size varies and may be 0. With `unit: Person`,
+        persons are sampled instead of rows, and a batch contains the rows of the sampled persons. `batch_size` is then
+        a number of persons, and an epoch is one pass over the persons.
         """
         total = self.batch_count(examples)
         batches = self._endless(examples) if self.privacy is None else self.privacy.batches(examples)
@@ -472,16 +484,18 @@ class Learner(ABC):
 
     The constructor and `initial_weights` may take up to an hour.
 
-    Adapters, codecs and SCAFFOLD keep state between rounds. The learner's state directory holds two checkpoints of this
-    state: one from after the latest round, and one from before that round. With protocol Asynchronous, it holds three
-    checkpoints.
+    Framework adapters, the codecs that compress updates, and the SCAFFOLD algorithm keep state at the learner between
+    rounds. The learner's state directory holds two checkpoints of this state: one from after the latest round, and one
+    from before that round. With protocol Asynchronous, it holds three checkpoints.
 
-    - If an update is late or lost, the learner continues with the state after that training. SCAFFOLD's control
-      variate, and the changes that the codec TopK has not sent yet, are updated only if the update was accepted.
+    - If an update is late or lost, the learner still keeps the state that it reached while training that update. Two
+      parts of the state are exceptions, and change only if the controller accepts the update: SCAFFOLD's control
+      variate, and the weight changes that the TopK codec holds back for later rounds.
     - If the federation is restored from an archive, a site that still has its state directory continues with a copy of
-      its state. Control variates start at zero.
-    - If the federation returns to a round before both checkpoints, the learner takes its personal tensors (those that
-      stay at the site) and its local baseline model from the older checkpoint. It resets all other state, and warns
+      its state. SCAFFOLD's control variates, however, are reset to zero.
+    - If the federation is rolled back to a round that is older than both of the learner's checkpoints, the learner
+      restores two things from the older checkpoint: its personal tensors (those that stay at the site) and its local
+      baseline (a model for comparison, trained on the site's data alone). The learner resets all other state, and warns
       with `LearnerStateAhead`.
     """
 
@@ -536,20 +550,21 @@ class Learner(ABC):
         """Return the training examples and the held-out examples, each as a tuple of arrays, a data set, a DataLoader
         or None. You do not have to implement this method.
 
-        To detect a faulty split of the data, the two sets are compared with each other, across restarts, and between
-        the learners of a local run (docs/learners/checks.md). Adapters return the data that they were given.
+        To detect a faulty split of the data, the training set and the held-out set are compared with each other, with
+        the sets from before a restart and, in a local run, with the sets of the other learners
+        (docs/learners/checks.md). Framework adapters such as `TorchLearner` return the data that you passed to them.
         """
         return None, None
 
     def check_one_batch(self) -> None:  # noqa: B027 - there is nothing to check by default
         """Raise an exception if the data cannot be used with the model. This method is called once, before the first
-        task, and must change nothing. Adapters, which have the training loop, try a few examples; other learners do
-        nothing here."""
+        task, and must change nothing. By default, it does nothing. Framework adapters such as `TorchLearner` override
+        it to try the model on a few examples."""
 
     def frozen_weights(self) -> Weights:
         """Return the tensors that never change, such as the pretrained base model in LoRA fine-tuning. They are sent
-        once, belong to the final model, and are not part of `initial_weights` and the weights in `train`. Arrays may be
-        views of the learner's own memory."""
+        only once, and are included in the final model. They are not part of `initial_weights`, or of the weights that
+        `train` receives and returns. The returned arrays may be views of the learner's own memory."""
         return {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
@@ -567,8 +582,8 @@ class Learner(ABC):
         """
 
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        """Train as `train` does. The caller copies the result before it calls any other method, so you can override
-        this method to save a copy by returning views of the model's own memory."""
+        """Train as `train` does. To avoid one copy of the weights, override this method and return views of the model's
+        own memory. That is safe here, because the caller copies the result before it calls any other method."""
         return self.train(weights, task)
 
     @abstractmethod
@@ -608,7 +623,7 @@ class Reusable(ABC):
             def load_client(self):
                 self.set_examples(*examples_of(self.context.partition.index))
 
-    Such a learner also works outside of simulations, where `load_client` is called once, after the constructor.
+    A `Reusable` learner also works outside of simulations, where `load_client` is called once, after the constructor.
 
     Each worker process of the simulation keeps one instance for each learner group. Before each task, the worker resets
     the instance and all that it refers to (attributes, parameters, buffers, gradients, hooks, generators) to the state
@@ -616,18 +631,20 @@ class Reusable(ABC):
     task. The worker has a copy of all tensors and writable arrays of the instance, and restores them for each task, so
     do not keep a large data set in an attribute that the constructor sets.
 
-    Global variables and attributes of classes are not reset. Set those that differ between groups in `load_client`, and
-    do not use the learner or its model as the key of a cache, because all clients share these objects.
+    The simulation does not reset global variables and class attributes between clients. If their values differ between
+    learner groups, set them in `load_client`. Do not use the learner or its model as the key of a cache, because the
+    same two objects are reused for different clients.
 
     If the constructor or `training.seed` seeds the global random generators of Python, NumPy and PyTorch (CPU),
-    `load_client` finds them as the constructor left them. Otherwise, they are seeded from the client's partition.
-    Before `train` and `evaluate`, they are always seeded again, even outside of simulations: see
-    `LearnerContext.fixed_seeds`.
+    each call of `load_client` starts with the generators in the state that they had after the constructor. Otherwise,
+    their seed is derived from the client's partition of the data. Before `train` and `evaluate`, they are always seeded
+    again, even outside of simulations: see `LearnerContext.fixed_seeds`.
 
     In these cases, the simulation creates an instance for each task, and warns with `LearnerNotKept`:
 
     - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
-    - Two new instances differ in more than the weights that the federation replaces, as with an unseeded generator.
+    - Two newly created instances differ, for example because the constructor uses an unseeded random generator.
+      Differences in weights that the global model overwrites do not count.
     - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
       an object of a framework other than NumPy and PyTorch.
     - The instance, or an object that it refers to, has a method with `functools.cache` or `lru_cache`.

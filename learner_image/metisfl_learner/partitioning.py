@@ -86,7 +86,7 @@ def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int =
 
 
 def by_column(column: ArrayLike, index: int, count: int) -> Indices:
-    """Divide a data set into `count` partitions by a column, such as the site or the writer, and return partition
+    """Divide a data set into `count` partitions by a column, such as a site ID or a user ID, and return partition
     `index`. Examples with the same value belong to the same learner.
 
     `column`: the value of each example. If there are as many values as learners, learner i gets value i in sorted

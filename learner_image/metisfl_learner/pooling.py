@@ -7,16 +7,20 @@ For example:
     metrics.add_classes(targets, predicted, classes=2)
     return Evaluation(len(targets), {"loss": loss}, sums=metrics.sums)
 
-Adapters leave out labels that the loss ignores, and negative class indices. Class and sample weights do not apply, but
-Keras leaves out targets with a weight of 0. The scikit-learn adapter does not support `perplexity`. `auc` is computed
-from a histogram of the scores, and scores in the same bin count as ties. So `auc` is inexact while a model gives all
-examples nearly the same score.
+When a framework adapter collects the sums for pooled metrics, it skips targets that the loss ignores or that have a
+negative class index. Class weights and sample weights do not affect these metrics, except that the Keras adapter leaves
+out targets with a weight of 0. The scikit-learn adapter does not support `perplexity`. `auc` is computed from a
+histogram of the scores, and scores in the same bin count as ties. So `auc` is inexact while a model gives all examples
+nearly the same score.
 
-If an adapter asks for the model's outputs, return boolean decisions such as `logits > 0` for a single output or several
-labels. `auc` needs a logit for each class, so for a single logit `z`, return the two columns 0 and `z`.
+Some adapters get the model's outputs from a function that you write, such as `predict`. If your classifier has a single
+output or is multi-label, that function should return boolean decisions, such as `logits > 0`. The metric `auc`,
+however, needs a logit for each class. If the model has a single logit `z`, return two columns for `auc`: zeros in the
+first, and `z` in the second.
 
-With private metrics, your own `evaluate` must add the held-out examples to `PooledMetrics(["predictions"])` without
-changing their order, and return its sums.
+If the federation's metrics are differentially private and you write `evaluate` yourself, create a
+`PooledMetrics(["predictions"])` object. Add the predictions for the held-out examples to it without changing their
+order, and return its `sums` in the `Evaluation`.
 """
 
 from __future__ import annotations

@@ -40,8 +40,8 @@ class PrivateTraining:
     gradients, add `noise`, and divide by `expected_batch_size`. Given the gradients, `noisy_mean` does all of this for
     you. The examples must not affect training in any other way.
 
-    If `is_shared` is true, the task has only one batch. Pass that batch's `clipped_sum` to `submit`, and return the
-    weights unchanged.
+    If `is_shared` is true, each learner contributes only a part of the noise, and the task has only one batch. Pass
+    that batch's `clipped_sum` to `submit`, and return the weights unchanged.
     """
 
     examples: int
@@ -85,12 +85,13 @@ class PrivateTraining:
         return self.shared is not None
 
     def submit(self, sums: Mapping[str, ArrayLike], penalty: Mapping[str, ArrayLike] | None = None) -> None:
-        """With shared noise, call this method to hand over the sum of the batch's clipped gradients, in multiples of
-        `clip_norm` and without noise.
+        """Hand over the sum of the batch's clipped gradients, divided by `clip_norm` and without noise. Call this
+        method if each learner contributes only a part of the noise, that is, if `is_shared` is true.
 
-        `sums` has an array for each trainable floating-point tensor, in its shape. List a tied tensor under its first
-        name. `penalty` has arrays to add to some of these sums, also in multiples of `clip_norm`. It is for terms such
-        as weight decay, and must not depend on the examples.
+        `sums` has an array for each trainable floating-point tensor, with the shape of that tensor. If a tensor has
+        several names (tied weights), use only its first name. `penalty` has arrays to add to some of these sums; like
+        the sums, they must be divided by `clip_norm`. `penalty` is for terms such as weight decay, and must not depend
+        on the examples.
         """
         if self.shared is None or self.submitted is not None:
             raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
@@ -112,8 +113,9 @@ class PrivateTraining:
             yield rows
 
     def sizes(self, rows: int) -> NDArray[np.int64]:
-        """Return the number of rows of each unit in the latest batch. `rows` is the length of that batch, in which the
-        rows of a unit are consecutive. Raises ValueError if the unit is Person and that batch has another length."""
+        """Return the number of rows that each unit (example or person) has in the latest batch. The rows of a unit are
+        consecutive in the batch. Pass the batch's length as `rows`. Raises ValueError if the unit is Person and `rows`
+        differs from that length."""
         if self.persons is None:
             return np.ones(rows, np.int64)
         if rows != self._sizes.sum():
@@ -146,13 +148,13 @@ class PrivateTraining:
         """Return the clipped and noisy mean gradient for one step. `gradients` has the gradient of each row of the
         batch, in the batch's order. Its shape is (rows, …), and the result has the shape (…).
 
-        Each row must have the gradients of all parameters. If the gradient of a unit has a value that is not finite,
-        that whole gradient counts as zero.
+        Each row of `gradients` must cover all parameters of the model. If the gradient of an example or person has a
+        value that is not finite, that whole gradient counts as zero.
         """
         return self.with_noise(self.clip_norm * self.clipped_sum(gradients))
 
     def clipped_sum(self, gradients: ArrayLike) -> NDArray[np.float64]:
-        """Return the sum of the clipped gradients, in multiples of `clip_norm`. `gradients` has the same form as for
+        """Return the sum of the clipped gradients, divided by `clip_norm`. `gradients` has the same form as for
         `noisy_mean`."""
         values = np.asarray(gradients, np.float64)
         rows = values.reshape(len(values), math.prod(values.shape[1:]))
@@ -162,8 +164,8 @@ class PrivateTraining:
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """This method works like `noisy_mean`, but takes one flattened gradient of length `parameters` for each entry
-        of `units`. It holds only some of these gradients in memory at a time."""
+        """This method works like `noisy_mean`, but takes one flattened gradient of length `parameters` for each example
+        or person that `units(batch)` returns. It holds only some of these gradients in memory at a time."""
         return self.with_noise(self.clip_norm * self.clipped_sum_of_units(gradients, parameters))
 
     def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
@@ -175,7 +177,8 @@ class PrivateTraining:
         return total
 
     def with_noise(self, total: NDArray[np.float64]) -> NDArray[np.float64]:
-        """Return the noisy mean gradient for one step. `total` is the sum of the units' clipped gradients."""
+        """Return the noisy mean gradient for one step. `total` is the sum of the clipped gradients of the batch's
+        examples or persons."""
         return (total + self.noise(total.shape)) / self.expected_batch_size
 
     def _require_own_noise(self) -> None:
@@ -196,8 +199,9 @@ class PrivateTraining:
         return total
 
     def was_followed(self, parameters: int) -> bool:
-        """Return whether the training loop drew all batches, and drew noise for `parameters` values in each step. This
-        detects loops that ignore differential privacy. It cannot show that a loop is right."""
+        """Return whether the training loop drew all batches, and drew a noise value for each model parameter in each
+        step. `parameters` is the number of these parameters. This check detects loops that ignore differential privacy.
+        It cannot show that a loop is right."""
         has_noise = self.submitted is not None if self.is_shared else self._noise_drawn >= self.steps * parameters
         return self._batches_drawn == self.steps and has_noise
 
@@ -208,8 +212,8 @@ class PrivateTraining:
         return self._units_clipped <= self._units_drawn
 
     def could_be_clipped(self, norm: float) -> bool:
-        """Return False if a sum of the clipped gradients cannot have this L2 norm, in multiples of `clip_norm`. This
-        finds many loops that do not clip, or whose sum is not in multiples of `clip_norm`."""
+        """Return whether `norm` is a possible L2 norm for the sum of the clipped gradients, divided by `clip_norm`.
+        This check detects many training loops that omit the clipping or the division."""
         return norm <= self._units_drawn * (1 + _ROUNDING)
 
     @property

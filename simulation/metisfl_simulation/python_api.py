@@ -50,15 +50,16 @@ def simulate(
 ) -> SimulationResult:
     """Simulate a federation and wait for its end.
 
-    `population` is a population file, or the content of such a file as a dictionary. `workers` and `ray` are the
-    options of `metisfl simulate`. With `training=False`, the result has neither metrics nor a model. The other
-    arguments, and the errors, are those of `metisfl.run`.
+    `population` is a population file, or the content of such a file as a dictionary. `workers` and `ray` correspond to
+    the options of the same names in `metisfl simulate`. With `training=False`, the result has neither metrics nor a
+    model. The other arguments, and the errors, are those of `metisfl.run`.
 
     When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
-    uninterrupted run. A Flower client must set `train_examples`, from which its simulated time is computed. With
-    `training.steps` or protocol SemiSynchronous, a Flower client trains one epoch in each task.
+    uninterrupted run. A `FlowerLearner` must set `train_examples`, because the simulation computes the client's
+    training time from that number. With `training.steps` or protocol SemiSynchronous, a Flower client trains one epoch
+    in each task.
 
-    A population has these fields, with their defaults in parentheses:
+    A population file describes the simulated clients. It has these fields, with their defaults in parentheses:
 
     - `seed` (0): the seed for all random choices of the simulation.
     - `maxConnected` (10,000): the number of clients that are connected at once, at most 100,000. With protocol
@@ -72,11 +73,12 @@ def simulate(
     - `name`: a learner group of the Federation.
     - `clients` (the group's size): the number of clients in the group. It replaces `replicas`, and so sets the number
       of data partitions. All groups together can have at most 10,000,000 clients.
-    - `batchSeconds` (0.001): the time for one batch.
+    - `batchSeconds` (0.001): the simulated time, in seconds, that a client needs to train on one batch.
     - `bytesPerSecond` (unlimited): the speed of the network link, in both directions.
     - `availablePercent` (100): the part of each day in which a client can connect. This period begins at a random hour.
     - `lostPercent` (0): the probability that a client disappears during a training task.
-    - `examples` (the first learner's): the size of the training data, only for simulations without training.
+    - `examples` (as many as the first learner has): the number of training examples of each client. This field applies
+      only to simulations without training.
     - `trace`: a CSV file beside the population file, with one row for each client. It needs the columns `batchSeconds`
       and `bytesPerSecond`, and can have `lostPercent`, `availablePercent`, `availableFromHour` and `examples`. A column
       `client` is ignored.
@@ -87,10 +89,13 @@ def simulate(
     If there are more clients than `maxConnected`, each client disconnects after one training task, so that another
     client can connect.
 
-    If the federation uses secure aggregation with masks, the simulation enforces `minContributors`. If it also has a
-    codec, each upload counts as 16 bits for each parameter. Unlike in a real run, updates are neither rounded nor
-    limited to `clippingRange`. If a round with shared noise needs another attempt, only the clients that are asked to
-    train again spend more of their privacy budget. In a real run, all participants of the round spend more.
+    If the federation uses secure aggregation with masks, the simulation enforces `minContributors`, the minimum number
+    of updates in a sum. If the federation also compresses updates with a codec, the simulation assumes an upload size
+    of 16 bits per parameter. Unlike in a real run, updates are neither rounded nor limited to `clippingRange`.
+
+    With shared noise, each client adds a part of the noise for differential privacy. If a simulation has to repeat such
+    a round, only the clients that are asked to train again spend more of their privacy budget. In a real run, all
+    participants of the round spend more.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

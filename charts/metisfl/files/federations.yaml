@@ -105,8 +105,8 @@ spec:
                     required: &id005
                     - name
                     type: object
-                    description: Python code in addition to the code in the image. An edit of its ConfigMap replaces all pods.
-                      `metisfl submit` sets this field.
+                    description: A ConfigMap with Python code that learners can import in addition to the code in the image.
+                      If you edit the ConfigMap, all pods are replaced. `metisfl submit` sets this field.
                   parameters:
                     description: Strings that are passed to the class. Parameters of a learner group override these.
                     maxProperties: 64
@@ -145,9 +145,9 @@ spec:
                 - rule: has(self.partitions) == has(oldSelf.partitions) && (!has(self.partitions) || self.partitions == oldSelf.partitions)
                   message: partitions is fixed when the federation is created; to change it, create another federation
               table:
-                description: 'The table that each learner reads with context.table(). Columns are found by name, and others
-                  are ignored. For example: {columns: [{name: age}, {name: stage, type: Category, values: [I, II]}], target:
-                  stage}'
+                description: 'The table that each learner reads with context.table(). The declared columns are found by name,
+                  and a file''s other columns are ignored. For example: {columns: [{name: age}, {name: stage, type: Category,
+                  values: [I, II]}], target: stage}'
                 properties:
                   columns:
                     description: The columns, in the order of the model's inputs. `metisfl table schema FILE` drafts them.
@@ -468,7 +468,8 @@ spec:
                       description: 'Glm, Cox: each site also fits the model alone. The result has I², τ² and a random-effects
                         estimate of each term, but not the sites'' estimates.'
                     weights:
-                      description: 'Table, Glm, KaplanMeier, Cox: weights the rows by their propensity for a treatment.'
+                      description: 'For types Table, Glm, KaplanMeier and Cox: weight the rows using propensity scores. A
+                        row''s score is its estimated probability of receiving the treatment.'
                       properties:
                         from:
                           description: The name of an earlier Glm with family Binomial, whose outcome is the treatment. That
@@ -495,8 +496,8 @@ spec:
                       - from
                       type: object
                     baseline:
-                      description: 'Cox: all sites share one baseline hazard, so that the rows of different sites are compared.
-                        Default: each site has its own.'
+                      description: 'For type Cox: fit one baseline hazard for all sites, so that the model also compares rows
+                        across sites. By default, each site has its own baseline hazard.'
                       properties:
                         cuts:
                           description: The times, in ascending order, that divide the follow-up into intervals. Each interval
@@ -753,7 +754,8 @@ spec:
                     description: 'Central: the controller aggregates. Swarm: the learners take turns to aggregate. They share
                       a model key, and the controller only schedules rounds and passes on encrypted models.'
                   swarm:
-                    description: Which learners merge a round's updates, and how long they may take.
+                    description: In a swarm, a learner merges each round's updates instead of the controller. These settings
+                      say which learners may merge, and how long they may take.
                     properties:
                       mergeGroups:
                         items:
@@ -797,7 +799,8 @@ spec:
                       version. SemiSynchronous: the same, but all participants train for about the same time. Asynchronous:
                       learners never wait for each other, and updates are aggregated as they arrive.'
                   synchronous:
-                    description: 'For type Synchronous: quorum, deadline, what happens to late updates, and overlap.'
+                    description: 'For type Synchronous: how many updates a round waits for and for how long, what happens
+                      to late updates, and whether learners train for the next round in advance.'
                     properties:
                       quorumPercent:
                         description: 'Percentage of a round''s participants, rounded up, whose updates are sufficient if the
@@ -971,7 +974,7 @@ spec:
                       with Poisson. PowerOfChoice may also select other learners after a restart, because the controller then
                       knows only the training metrics.'
                   random:
-                    description: Required for type Random.
+                    description: Required for type Random, which selects a random fraction of the learners for each round.
                     properties:
                       fraction:
                         description: Fraction of the ready learners to select, rounded up. Above 0 and at most 1, as a decimal
@@ -989,7 +992,7 @@ spec:
                     - fraction
                     type: object
                   roundRobin:
-                    description: Required for type RoundRobin.
+                    description: Required for type RoundRobin, in which learners take turns.
                     properties:
                       learners:
                         description: Number of learners per round. Those that have waited longest since their last round are
@@ -1001,7 +1004,8 @@ spec:
                     - learners
                     type: object
                   powerOfChoice:
-                    description: Required for type PowerOfChoice.
+                    description: Required for type PowerOfChoice, which draws candidates at random and selects those with
+                      the highest loss.
                     properties:
                       candidates:
                         description: Number of candidates to draw. Must not be less than learners.
@@ -1035,7 +1039,7 @@ spec:
                     - rule: self.candidates >= self.learners
                       message: candidates must not be less than learners
                   perGroup:
-                    description: Required for type PerGroup.
+                    description: Required for type PerGroup, which selects a fixed number of learners from each learner group.
                     properties:
                       learners:
                         description: Number of learners to select from each group, in turn. From a smaller group, all learners
@@ -1047,7 +1051,7 @@ spec:
                     - learners
                     type: object
                   poisson:
-                    description: Required for type Poisson.
+                    description: Required for type Poisson, which selects each learner independently with a given probability.
                     properties:
                       probability:
                         description: Probability with which a ready learner takes part in a round. Above 0 and at most 1,
@@ -1064,7 +1068,7 @@ spec:
                     - probability
                     type: object
                   custom:
-                    description: Required for type Custom.
+                    description: Required for type Custom, in which your own class selects the learners.
                     properties:
                       entrypoint:
                         description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
@@ -1148,7 +1152,8 @@ spec:
                       to the updates (arXiv 1912.13445). CenteredClip: the mean of updates that are clipped around their centre
                       (arXiv 2012.10333).'
                   fedStride:
-                    description: For rule FedStride.
+                    description: For rule FedStride, which averages the models while holding only a limited number of them
+                      in memory.
                     properties:
                       models:
                         default: 1
@@ -1158,7 +1163,8 @@ spec:
                         type: integer
                     type: object
                   fedNova:
-                    description: For rule FedNova.
+                    description: For rule FedNova, which normalises the updates of learners that take different numbers of
+                      steps.
                     properties:
                       localMomentum:
                         default: '0'
@@ -1169,7 +1175,7 @@ spec:
                         type: string
                     type: object
                   fedRec:
-                    description: For rule FedRec.
+                    description: For rule FedRec, which averages the most recent model of every learner.
                     properties:
                       recomputeEvery:
                         default: 1000
@@ -1181,7 +1187,7 @@ spec:
                         type: integer
                     type: object
                   trimmedMean:
-                    description: For rule TrimmedMean.
+                    description: For rule TrimmedMean, which averages each parameter without its highest and lowest values.
                     properties:
                       fraction:
                         default: '0.2'
@@ -1192,8 +1198,8 @@ spec:
                         type: string
                     type: object
                   krum:
-                    description: For rule Krum. Of K updates, it takes the one with the smallest sum of squared distances
-                      to its K - f - 2 nearest neighbours.
+                    description: For rule Krum, which selects a single update. Given K updates, of which f may be malicious,
+                      Krum selects the update with the smallest sum of squared distances to its K - f - 2 nearest neighbours.
                     properties:
                       byzantine:
                         default: 1
@@ -1203,7 +1209,8 @@ spec:
                         type: integer
                     type: object
                   multiKrum:
-                    description: For rule MultiKrum. It takes the mean of the updates with the best scores of Krum.
+                    description: For rule MultiKrum, which averages the best-ranked updates. Like Krum, it ranks the updates
+                      by how close they are to their nearest neighbours.
                     properties:
                       byzantine:
                         default: 1
@@ -1218,8 +1225,9 @@ spec:
                         description: Number of updates to choose. The maximum, and the default, is all but f.
                     type: object
                   bulyan:
-                    description: For rule Bulyan. Of K updates, Krum selects K - 2f, one at a time. Each parameter is then
-                      the mean of the K - 4f values that are closest to the median.
+                    description: For rule Bulyan, which combines Krum with a trimmed mean. Given K updates, of which f may
+                      be malicious, Bulyan applies the Krum rule repeatedly to select K - 2f of them. For each parameter,
+                      it then averages the K - 4f selected values that are closest to the median.
                     properties:
                       byzantine:
                         default: 1
@@ -1229,8 +1237,8 @@ spec:
                         type: integer
                     type: object
                   geometricMedian:
-                    description: For rule GeometricMedian. The global model moves by the vector that has the smallest weighted
-                      sum of distances to the updates.
+                    description: For rule GeometricMedian, which moves the global model by the vector that has the smallest
+                      weighted sum of distances to the updates.
                     properties:
                       iterations:
                         default: 32
@@ -1247,9 +1255,9 @@ spec:
                         type: string
                     type: object
                   centeredClip:
-                    description: For rule CenteredClip. In each iteration, the differences between the updates and the centre
-                      are clipped to the norm radius, and their mean is added to the centre. The final centre is added to
-                      the global model.
+                    description: For rule CenteredClip, which estimates the centre of the updates iteratively. In each iteration,
+                      each update's difference from the centre is clipped to a norm of at most `radius`, and the mean of these
+                      differences is added to the centre. The final centre is added to the global model.
                     properties:
                       radius:
                         maxLength: 24
@@ -1265,7 +1273,8 @@ spec:
                         type: integer
                     type: object
                   custom:
-                    description: For rule Custom, which requires it.
+                    description: For rule Custom, in which your own class aggregates the updates. That rule requires this
+                      field.
                     properties:
                       entrypoint:
                         description: Python class, as module:Class. It is part of the controller image or of the ConfigMap
@@ -1314,7 +1323,7 @@ spec:
                     type: boolean
                   serverOptimizer:
                     description: How the mean of the updates changes the global model. Optimisers use that mean as a gradient.
-                      They update trainable floating-point tensors, and their moments are stored with each version.
+                      They apply to trainable floating-point tensors. The optimiser's state is stored with each model version.
                     properties:
                       type:
                         enum:
@@ -1797,7 +1806,8 @@ spec:
                       minimum: 0
                       type: integer
                     aggregator:
-                      description: Put an aggregator in front of the learners, so that one update is sent instead of many.
+                      description: Give this group an aggregator, which combines the updates of the group's learners and sends
+                        the controller one update instead of many.
                       properties:
                         learners:
                           description: Number of learners of each aggregator. They divide its partition of the data. The group's
@@ -1889,9 +1899,10 @@ spec:
                         type: string
                     storage:
                       description: Keep each learner's state directory on a volume of its own, so that it survives the replacement
-                        of the pod. The directory holds, for example, the certificate, personal tensors, control variates
-                        and the privacy budget that was spent. By default, it is deleted with the pod. You can add storage
-                        later, which replaces the pods, but you cannot remove it.
+                        of the pod. The directory holds, for example, the learner's certificate, tensors that it trains but
+                        never sends, SCAFFOLD's control variates, and a record of the privacy budget spent. By default, the
+                        directory is deleted with the pod. You can add storage later, which replaces the pods, but you cannot
+                        remove it.
                       properties:
                         size:
                           description: 'Size of the volume. Rule Scaffold and codec TopK, for example, each store 4 bytes
@@ -2289,7 +2300,8 @@ spec:
                     size: 1Gi
                   keepVersions: 3
               security:
-                description: 'Mutual TLS, the model key, and learners whose access is revoked. For example: {tls: {mode: Auto}}'
+                description: 'Settings for mutual TLS, for the key that encrypts models, and for revoking a learner''s access.
+                  For example: {tls: {mode: Auto}}'
                 properties:
                   tls:
                     description: Mutual TLS between learners and the controller.
@@ -2307,11 +2319,11 @@ spec:
                           the controller''s certificate. Secret: the same, but you provide the authority and the controller''s
                           certificate. Disabled: traffic is not encrypted, and anyone who can reach the controller can join.'
                       certManager:
-                        description: For mode CertManager.
+                        description: Settings for mode CertManager, which obtains certificates from cert-manager.
                         properties:
                           issuerRef:
-                            description: The cert-manager issuer. It must be able to sign certificate authorities, such as
-                              an issuer of type CA; ACME issuers cannot.
+                            description: The cert-manager issuer. It must be able to issue CA certificates. An issuer of type
+                              CA can do that, but an ACME issuer cannot.
                             properties:
                               name:
                                 description: Name of the issuer. An issuer of kind Issuer must be in the federation's namespace.
@@ -2406,8 +2418,9 @@ spec:
                     required:
                     - name
                     type: object
-                    description: Secret with the model key, for secure aggregation of type Ckks and for topology Swarm. Only
-                      the pods of learners and evaluators mount it. By default, the Secret <name of the Federation>-model-key.
+                    description: Secret with the key that encrypts the models, for secure aggregation of type Ckks and for
+                      topology Swarm. Only the pods of learners and evaluators mount it. By default, the Secret <name of the
+                      Federation>-model-key.
                   revoked:
                     description: Learners whose access is revoked immediately, as <group>-<ordinal>. Their certificates stay
                       invalid after they are removed from the list, but they can then enrol again.
@@ -2518,8 +2531,9 @@ spec:
                         description: 'With metrics Private: how many versions are evaluated, the last one and evenly spaced
                           ones before it. The noise grows with the square root of this number. Default: 1.'
                       sharedNoise:
-                        description: 'With masks and unit Example or Person: learners share the noise, which gives nearly
-                          the accuracy of pooled data.'
+                        description: Each learner adds only a part of the noise, so the model is nearly as accurate as with
+                          private training on all data in one place. Requires secure aggregation with masks, and unit Example
+                          or Person.
                         properties:
                           colluders:
                             default: 1
@@ -2575,8 +2589,8 @@ spec:
                     type: object
                     description: Secret with the credentials. Without it, the controller uses the credentials that its pod
                       gets by other means. S3 and compatible stores, such as MinIO, Ceph and R2, use AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
-                      AWS_REGION and AWS_ENDPOINT_URL. Google Cloud Storage uses GOOGLE_SERVICE_ACCOUNT_KEY, the JSON text.
-                      Azure uses AZURE_STORAGE_ACCOUNT_NAME, and AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN.
+                      AWS_REGION and AWS_ENDPOINT_URL. Google Cloud Storage uses GOOGLE_SERVICE_ACCOUNT_KEY, which holds the
+                      key as JSON text. Azure uses AZURE_STORAGE_ACCOUNT_NAME, and AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN.
                 required:
                 - url
                 type: object
@@ -2586,7 +2600,7 @@ spec:
                   whole history. For example: {mlflow: {url: ''http://mlflow.mlops:5000'', experiment: digits}}'
                 properties:
                   mlflow:
-                    description: An MLflow tracking server. The federation becomes one run.
+                    description: An MLflow tracking server. The federation is recorded as one MLflow run.
                     properties:
                       url:
                         description: Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless
@@ -2614,8 +2628,8 @@ spec:
                         type: object
                         description: Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
                           MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH
-                          and MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. Its plugins for authentication and AWS
-                          signatures are not supported.
+                          and MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. AWS request signing and MLflow's authentication
+                          plugins are not supported.
                     required:
                     - url
                     type: object
@@ -2634,10 +2648,11 @@ spec:
                     type: object
                 type: object
               parent:
-                description: 'The parent federation, if this federation is a group behind an aggregator. The group''s controller
-                  runs a round when the parent sends a model, and the aggregator sends the result to the parent as one update.
-                  The operator sets this field. For example: {federation: digits, group: north, ordinal: 0, partition: {index:
-                  2, count: 4}}'
+                description: 'Identifies the parent federation. A learner group that has an aggregator runs as a federation
+                  of its own, whose parent is the federation that declares the group. The group''s controller runs a round
+                  when the parent sends a model, and the aggregator sends the result to the parent as one update. The operator
+                  sets this field. For example: {federation: digits, group: north, ordinal: 0, partition: {index: 2, count:
+                  4}}'
                 properties:
                   federation:
                     description: Name of the parent, in the same namespace.
@@ -2659,7 +2674,8 @@ spec:
                     minimum: 0
                     type: integer
                   partition:
-                    description: Partition of the parent's data that the learners divide among themselves.
+                    description: The partition of the parent federation's data that is assigned to this group. The group's
+                      learners divide it among themselves.
                     properties:
                       index:
                         description: Number of the partition, from 0.
@@ -3370,7 +3386,8 @@ spec:
                     description: Means over the evaluators' held-out examples. The metric that termination.targetMetric names
                       comes first.
                     items:
-                      description: One metric of the newest evaluated model version, or of the final one.
+                      description: One metric of the newest evaluated model version or, once the federation is complete, of
+                        the final model.
                       properties:
                         name:
                           description: Name of the metric, as reported by the learners' `evaluate`.
@@ -3402,7 +3419,8 @@ spec:
               metrics:
                 description: Latest metrics. The metric that termination.targetMetric names comes first.
                 items:
-                  description: One metric of the newest evaluated model version, or of the final one.
+                  description: One metric of the newest evaluated model version or, once the federation is complete, of the
+                    final model.
                   properties:
                     name:
                       description: Name of the metric, as reported by the learners' `evaluate`.
@@ -3425,7 +3443,8 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               globalModel:
-                description: The newest committed model version, or the final one.
+                description: The newest stored version of the global model or, once the federation is complete, the final
+                  model.
                 properties:
                   version:
                     description: Number of the round that created it. 0 is the initial model.

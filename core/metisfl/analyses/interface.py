@@ -110,7 +110,8 @@ class Rows:
 
     @classmethod
     def empty(cls, names: list[str]) -> Rows:
-        """Return these columns without any rows. The controller uses them to find the shapes of an answer."""
+        """Return a `Rows` object that has the named columns and no rows. The controller, which has no data, uses it to
+        find the shapes of the arrays in a site's answer."""
         return cls({name: np.zeros(0) for name in names}, np.zeros(0, np.bool_))
 
 
@@ -148,9 +149,9 @@ class Analysis(ABC):
 
         The names, shapes and types of the arrays may depend on the question, but not on the rows. A site may have no
         rows at all. Integers are treated as counts: each count, and its total over all sites, must be at least 0 and
-        below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude, and are added exactly in multiples of 2⁻¹⁸⁰. An
-        answer can hold a million counts, and one float takes as much room as 20 counts. Raise AnalysisError if the
-        question or the rows are not valid.
+        below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude. They are represented as whole multiples of 2⁻¹⁸⁰,
+        so that adding them causes no rounding error. An answer can hold a million counts, and one float takes as much
+        room as 20 counts. Raise AnalysisError if the question or the rows are not valid.
         """
 
     @abstractmethod
@@ -159,15 +160,15 @@ class Analysis(ABC):
         answers to `question`."""
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
-        """Return a boolean mask of shape (len(rows),) that marks the rows whose values enter the sums. A site's policy
-        may require a minimum number of such rows."""
+        """Return a boolean mask of shape (len(rows),) that marks the rows that `contribute` uses to compute the site's
+        answer. A site's policy may require a minimum number of such rows."""
         return np.ones(len(rows), np.bool_)
 
     def check(self, rows: Rows, min_count: int) -> None:
         """Raise AnalysisError if the site must not answer. A site calls this once, before its first answer.
 
-        By default, a site without masks refuses if the rows that it would use belong to fewer than `min_count` persons.
-        It does answer if it would use no rows at all.
+        By default, the site refuses if the rows that it would use belong to at least one person, but to fewer than
+        `min_count` persons. This check is skipped if secure aggregation with masks hides the site's answer.
         """
         used = self.used(rows)
         count = int(used.sum()) if rows.persons is None else len(np.unique(rows.persons[used]))

@@ -148,7 +148,7 @@ class EvaluatorDocument(LearnerDocument):
 
 class RoundProgress(_Document):
     """The current round. Round r turns model version r - 1 into version r. With protocol Asynchronous, a round lasts
-    until the buffer is full."""
+    until `bufferSize` updates have arrived."""
 
     number: int = Field(description="Number of the round")
     attempt: int = Field(default=1, description="Number of the attempt at this round, from 1")
@@ -346,7 +346,7 @@ class EvaluationDocument(_Document):
 
 
 class RoundDocument(CommittedRound):
-    """One committed round, as `GET /v1/rounds` lists them."""
+    """One completed round, as `GET /v1/rounds` lists them."""
 
     participants: list[str] = Field(description="Learners that were selected for the round")
     contributors: list[str] = Field(description="Learners whose updates are in the version")

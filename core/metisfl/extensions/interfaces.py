@@ -81,10 +81,10 @@ class Extension:
 class Aggregation(Extension, ABC):
     """Subclass this class to write an aggregation rule for `spec.aggregation.rule: Custom`.
 
-    `self.parameters` has the strings of `custom.parameters`, and `self.round` is the number of the round. `self.random`
-    is a NumPy generator that depends only on `custom.seed` and the round. Arrays that your code creates do not count
-    towards `memoryBudget`, so leave room for them in the pod's limit. An error ends the federation with the reason
-    `AggregationFailed`.
+    `self.parameters` holds the values of `spec.aggregation.custom.parameters` as strings, and `self.round` is the
+    number of the round. `self.random` is a NumPy generator that depends only on `custom.seed` and the round. Arrays
+    that your code creates do not count towards the controller's `memoryBudget`, so leave room for them in the memory
+    limit of its pod. An exception in your code ends the federation with the reason `AggregationFailed`.
     """
 
     def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
@@ -98,16 +98,16 @@ class Aggregation(Extension, ABC):
         """Return the next global model. It must have the names and shapes of `model`, and only finite values.
 
         `model` has the trainable floating-point tensors that the learners received. They are read-only. Their dtype is
-        float32, or float64 where the model uses float64. For all other tensors, the controller computes the weighted
-        mean. `updates` is sorted by learner name.
+        float32, or float64 where the model uses float64. Tensors that are not trainable or not floating-point are not
+        passed to your rule; the controller computes their weighted mean itself. `updates` is sorted by learner name.
         """
 
 
 class Selection(Extension, ABC):
     """Subclass this class to choose the learners of each round, with `spec.selection.type: Custom`.
 
-    It has `parameters`, `round` and `random`, as an Aggregation does. An error ends the federation with the reason
-    `SelectionFailed`.
+    A Selection has the attributes `parameters`, `round` and `random`, as an `Aggregation` does. An exception in your
+    code ends the federation with the reason `SelectionFailed`.
     """
 
     @abstractmethod
@@ -115,6 +115,7 @@ class Selection(Extension, ABC):
         """Return exactly `count` of the candidates, without duplicates. `candidates` is sorted by name, and has at
         least `count` entries.
 
-        `count` is `custom.learners` plus the protocol's `overSelect`, and at most the number of candidates. If a round
-        needs replacements, the method is called again with the learners that are not in the round.
+        `count` is `spec.selection.custom.learners` plus the protocol's `overSelect` (the number of spare learners), but
+        never more than the number of candidates. If selected learners have to be replaced during a round, the method is
+        called again with the learners that are not in the round.
         """

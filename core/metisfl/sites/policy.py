@@ -149,7 +149,8 @@ class PolicySpec(SpecModel):
     """Studies that Distinct does not refuse, each as its refusal has named it."""
 
     min_time_step: PositiveDecimalString | None = None
-    """Least `timeStep` of an analysis of type KaplanMeier."""
+    """The smallest `timeStep` of a KaplanMeier analysis, and the shortest interval of a Cox analysis's `baseline`. If
+    it is set, the site also refuses `medians` of the columns that the study uses as `time` or `exposure`."""
 
     show_own_sums: bool = False
     """Whether results may show a group or a value that fewer than minContributors sites have, despite masks. All the

@@ -70,38 +70,41 @@ class AggregationSpec(SpecModel):
     2012.10333)."""
 
     fed_stride: FedStrideSpec | None = None
-    """For rule FedStride."""
+    """For rule FedStride, which averages the models while holding only a limited number of them in memory."""
 
     fed_nova: FedNovaSpec | None = None
-    """For rule FedNova."""
+    """For rule FedNova, which normalises the updates of learners that take different numbers of steps."""
 
     fed_rec: FedRecSpec | None = None
-    """For rule FedRec."""
+    """For rule FedRec, which averages the most recent model of every learner."""
 
     trimmed_mean: TrimmedMeanSpec | None = None
-    """For rule TrimmedMean."""
+    """For rule TrimmedMean, which averages each parameter without its highest and lowest values."""
 
     krum: KrumSpec | None = None
-    """For rule Krum. Of K updates, it takes the one with the smallest sum of squared distances to its K - f - 2 nearest
-    neighbours."""
+    """For rule Krum, which selects a single update. Given K updates, of which f may be malicious, Krum selects the
+    update with the smallest sum of squared distances to its K - f - 2 nearest neighbours."""
 
     multi_krum: MultiKrumSpec | None = None
-    """For rule MultiKrum. It takes the mean of the updates with the best scores of Krum."""
+    """For rule MultiKrum, which averages the best-ranked updates. Like Krum, it ranks the updates by how close they are
+    to their nearest neighbours."""
 
     bulyan: BulyanSpec | None = None
-    """For rule Bulyan. Of K updates, Krum selects K - 2f, one at a time. Each parameter is then the mean of the K - 4f
+    """For rule Bulyan, which combines Krum with a trimmed mean. Given K updates, of which f may be malicious, Bulyan
+    applies the Krum rule repeatedly to select K - 2f of them. For each parameter, it then averages the K - 4f selected
     values that are closest to the median."""
 
     geometric_median: GeometricMedianSpec | None = None
-    """For rule GeometricMedian. The global model moves by the vector that has the smallest weighted sum of distances to
-    the updates."""
+    """For rule GeometricMedian, which moves the global model by the vector that has the smallest weighted sum of
+    distances to the updates."""
 
     centered_clip: CenteredClipSpec | None = None
-    """For rule CenteredClip. In each iteration, the differences between the updates and the centre are clipped to the
-    norm radius, and their mean is added to the centre. The final centre is added to the global model."""
+    """For rule CenteredClip, which estimates the centre of the updates iteratively. In each iteration, each update's
+    difference from the centre is clipped to a norm of at most `radius`, and the mean of these differences is added to
+    the centre. The final centre is added to the global model."""
 
     custom: CustomAggregationSpec | None = None
-    """For rule Custom, which requires it."""
+    """For rule Custom, in which your own class aggregates the updates. That rule requires this field."""
 
     weighting: Weighting = Weighting.TRAINING_EXAMPLES
     """Weight of each update. TrainingExamples: the number of examples it was trained on. CompletedBatches: the number

@@ -45,9 +45,9 @@ class PartitionSpec(SpecModel):
 
 
 class ParentSpec(SpecModel):
-    """The parent federation, if this federation is a group behind an aggregator. The group's controller runs a round
-    when the parent sends a model, and the aggregator sends the result to the parent as one update. The operator sets
-    this field."""
+    """Identifies the parent federation. A learner group that has an aggregator runs as a federation of its own, whose
+    parent is the federation that declares the group. The group's controller runs a round when the parent sends a model,
+    and the aggregator sends the result to the parent as one update. The operator sets this field."""
 
     federation: ObjectName
     """Name of the parent, in the same namespace."""
@@ -59,7 +59,8 @@ class ParentSpec(SpecModel):
     """Number of the aggregator in that group, from 0."""
 
     partition: PartitionSpec = PartitionSpec(index=0, count=1)
-    """Partition of the parent's data that the learners divide among themselves."""
+    """The partition of the parent federation's data that is assigned to this group. The group's learners divide it
+    among themselves."""
 
 
 class _Requirement(NamedTuple):

@@ -156,11 +156,12 @@ class AnalysisSpec(SpecModel):
     but not the sites' estimates."""
 
     weights: WeightsSpec | None = None
-    """Table, Glm, KaplanMeier, Cox: weights the rows by their propensity for a treatment."""
+    """For types Table, Glm, KaplanMeier and Cox: weight the rows using propensity scores. A row's score is its
+    estimated probability of receiving the treatment."""
 
     baseline: BaselineSpec | None = None
-    """Cox: all sites share one baseline hazard, so that the rows of different sites are compared. Default: each site
-    has its own."""
+    """For type Cox: fit one baseline hazard for all sites, so that the model also compares rows across sites. By
+    default, each site has its own baseline hazard."""
 
     time: Text | None = None
     """KaplanMeier, Cox: the column with the time until the event or until censoring. For KaplanMeier, this column must

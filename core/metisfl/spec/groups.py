@@ -94,7 +94,8 @@ class LearnerGroup(PodOptions):
     """Number of learners. With 0, the group's partitions of the data are kept for later."""
 
     aggregator: AggregatorSpec | None = None
-    """Put an aggregator in front of the learners, so that one update is sent instead of many."""
+    """Give this group an aggregator, which combines the updates of the group's learners and sends the controller one
+    update instead of many."""
 
     external: bool = False
     """The learners run outside of the cluster and have no pods. Each joins with the bundle that `metisfl bundle`
@@ -113,9 +114,9 @@ class LearnerGroup(PodOptions):
 
     storage: LearnerStorage | None = None
     """Keep each learner's state directory on a volume of its own, so that it survives the replacement of the pod. The
-    directory holds, for example, the certificate, personal tensors, control variates and the privacy budget that was
-    spent. By default, it is deleted with the pod. You can add storage later, which replaces the pods, but you
-    cannot remove it."""
+    directory holds, for example, the learner's certificate, tensors that it trains but never sends, SCAFFOLD's control
+    variates, and a record of the privacy budget spent. By default, the directory is deleted with the pod. You can add
+    storage later, which replaces the pods, but you cannot remove it."""
 
     @property
     def evaluates_only(self) -> bool:

@@ -35,8 +35,8 @@ class LearnerSpec(SpecModel):
     of the code. External sites never receive this command. Each passes its own command to `metisfl join`."""
 
     source_ref: SourceRef | None = None
-    """Python code in addition to the code in the image. An edit of its ConfigMap replaces all pods. `metisfl submit`
-    sets this field."""
+    """A ConfigMap with Python code that learners can import in addition to the code in the image. If you edit the
+    ConfigMap, all pods are replaced. `metisfl submit` sets this field."""
 
     parameters: Parameters = {}
     """Strings that are passed to the class. Parameters of a learner group override these."""

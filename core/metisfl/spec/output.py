@@ -46,5 +46,5 @@ class OutputSpec(SpecModel):
     secret_ref: SecretRef | None = None
     """Secret with the credentials. Without it, the controller uses the credentials that its pod gets by other means. S3
     and compatible stores, such as MinIO, Ceph and R2, use AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and
-    AWS_ENDPOINT_URL. Google Cloud Storage uses GOOGLE_SERVICE_ACCOUNT_KEY, the JSON text. Azure uses
+    AWS_ENDPOINT_URL. Google Cloud Storage uses GOOGLE_SERVICE_ACCOUNT_KEY, which holds the key as JSON text. Azure uses
     AZURE_STORAGE_ACCOUNT_NAME, and AZURE_STORAGE_ACCOUNT_KEY or AZURE_STORAGE_SAS_TOKEN."""

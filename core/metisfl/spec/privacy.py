@@ -100,8 +100,8 @@ class DifferentialPrivacySpec(SpecModel):
     grows with the square root of this number. Default: 1."""
 
     shared_noise: SharedNoiseSpec | None = None
-    """With masks and unit Example or Person: learners share the noise, which gives nearly the accuracy of pooled
-    data."""
+    """Each learner adds only a part of the noise, so the model is nearly as accurate as with private training on all
+    data in one place. Requires secure aggregation with masks, and unit Example or Person."""
 
     @property
     def colluders(self) -> int:

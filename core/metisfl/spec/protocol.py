@@ -158,7 +158,8 @@ class ProtocolSpec(SpecModel):
     each other, and updates are aggregated as they arrive."""
 
     synchronous: SynchronousSpec | None = None
-    """For type Synchronous: quorum, deadline, what happens to late updates, and overlap."""
+    """For type Synchronous: how many updates a round waits for and for how long, what happens to late updates, and
+    whether learners train for the next round in advance."""
 
     semi_synchronous: SemiSynchronousSpec | None = None
     """For type SemiSynchronous: every learner trains for about as long as the slowest one, so faster learners process

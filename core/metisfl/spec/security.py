@@ -36,8 +36,8 @@ class IssuerKind(StrEnum):
 
 
 class IssuerRef(SpecModel):
-    """The cert-manager issuer. It must be able to sign certificate authorities, such as an issuer of type CA; ACME
-    issuers cannot."""
+    """The cert-manager issuer. It must be able to issue CA certificates. An issuer of type CA can do that, but an ACME
+    issuer cannot."""
 
     name: ObjectName
     """Name of the issuer. An issuer of kind Issuer must be in the federation's namespace."""
@@ -47,7 +47,7 @@ class IssuerRef(SpecModel):
 
 
 class CertManagerSpec(SpecModel):
-    """For mode CertManager."""
+    """Settings for mode CertManager, which obtains certificates from cert-manager."""
 
     issuer_ref: IssuerRef
 
@@ -112,13 +112,13 @@ class ModelKeySecretRef(SpecModel):
 
 
 class SecuritySpec(SpecModel):
-    """Mutual TLS, the model key, and learners whose access is revoked."""
+    """Settings for mutual TLS, for the key that encrypts models, and for revoking a learner's access."""
 
     tls: TlsSpec = TlsSpec()
 
     model_key_secret_ref: ModelKeySecretRef | None = None
-    """Secret with the model key, for secure aggregation of type Ckks and for topology Swarm. Only the pods of learners
-    and evaluators mount it. By default, the Secret <name of the Federation>-model-key."""
+    """Secret with the key that encrypts the models, for secure aggregation of type Ckks and for topology Swarm. Only
+    the pods of learners and evaluators mount it. By default, the Secret <name of the Federation>-model-key."""
 
     revoked: Annotated[
         list[LearnerId], Field(max_length=1000, json_schema_extra={"x-kubernetes-list-type": "set"})

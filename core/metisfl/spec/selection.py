@@ -90,22 +90,22 @@ class SelectionSpec(SpecModel):
     learners after a restart, because the controller then knows only the training metrics."""
 
     random: RandomSpec | None = None
-    """Required for type Random."""
+    """Required for type Random, which selects a random fraction of the learners for each round."""
 
     round_robin: RoundRobinSpec | None = None
-    """Required for type RoundRobin."""
+    """Required for type RoundRobin, in which learners take turns."""
 
     power_of_choice: PowerOfChoiceSpec | None = None
-    """Required for type PowerOfChoice."""
+    """Required for type PowerOfChoice, which draws candidates at random and selects those with the highest loss."""
 
     per_group: PerGroupSpec | None = None
-    """Required for type PerGroup."""
+    """Required for type PerGroup, which selects a fixed number of learners from each learner group."""
 
     poisson: PoissonSpec | None = None
-    """Required for type Poisson."""
+    """Required for type Poisson, which selects each learner independently with a given probability."""
 
     custom: CustomSelectionSpec | None = None
-    """Required for type Custom."""
+    """Required for type Custom, in which your own class selects the learners."""
 
     min_learners: Annotated[int, Field(ge=1, le=100_000)] | None = None
     """Number of learners that must be ready before a round starts. By default, the quorum of a round with all

@@ -19,8 +19,8 @@ class ServerOptimizerType(StrEnum):
 
 
 class ServerOptimizerSpec(SpecModel):
-    """How the mean of the updates changes the global model. Optimisers use that mean as a gradient. They update
-    trainable floating-point tensors, and their moments are stored with each version."""
+    """How the mean of the updates changes the global model. Optimisers use that mean as a gradient. They apply to
+    trainable floating-point tensors. The optimiser's state is stored with each model version."""
 
     type: ServerOptimizerType = ServerOptimizerType.NONE
     """None: the mean is the next global model. Momentum: FedAvgM (arXiv 1909.06335); with momentum 0, a plain server

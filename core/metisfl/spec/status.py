@@ -105,7 +105,7 @@ class LearnersStatus(StatusModel):
 
 
 class MetricStatus(StatusModel):
-    """One metric of the newest evaluated model version, or of the final one."""
+    """One metric of the newest evaluated model version or, once the federation is complete, of the final model."""
 
     name: Annotated[str, StringConstraints(min_length=1, max_length=63)]
     """Name of the metric, as reported by the learners' `evaluate`."""
@@ -154,7 +154,7 @@ class EvaluatorsStatus(StatusModel):
 
 
 class GlobalModelStatus(StatusModel):
-    """The newest committed model version, or the final one."""
+    """The newest stored version of the global model or, once the federation is complete, the final model."""
 
     version: _Count
     """Number of the round that created it. 0 is the initial model."""

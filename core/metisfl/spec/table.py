@@ -116,7 +116,8 @@ class ColumnSpec(SpecModel):
 
 
 class TableSpec(SpecModel):
-    """The table that each learner reads with context.table(). Columns are found by name, and others are ignored."""
+    """The table that each learner reads with context.table(). The declared columns are found by name, and a file's
+    other columns are ignored."""
 
     columns: Annotated[
         list[ColumnSpec],

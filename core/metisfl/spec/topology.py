@@ -27,7 +27,8 @@ class TopologyType(StrEnum):
 
 
 class SwarmSpec(SpecModel):
-    """Which learners merge a round's updates, and how long they may take."""
+    """In a swarm, a learner merges each round's updates instead of the controller. These settings say which learners
+    may merge, and how long they may take."""
 
     merge_groups: Annotated[list[GroupName], Field(min_length=1, max_length=100)] | None = None
     """Learner groups whose learners take turns to merge. By default, all groups that train. A learner that merges reads

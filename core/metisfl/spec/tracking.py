@@ -14,7 +14,7 @@ _Url = Annotated[str, StringConstraints(pattern=r"^https?://[^\s/?#@]+(/[^\s?#@]
 
 
 class MlflowSpec(SpecModel):
-    """An MLflow tracking server. The federation becomes one run."""
+    """An MLflow tracking server. The federation is recorded as one MLflow run."""
 
     url: _Url
     """Address of the server, such as http://mlflow.mlops:5000. The server answers 403 unless its --allowed-hosts lists
@@ -27,7 +27,7 @@ class MlflowSpec(SpecModel):
     secret_ref: SecretRef | None = None
     """Secret with MLFLOW_TRACKING_TOKEN, or with MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD.
     MLFLOW_WORKSPACE, MLFLOW_TRACKING_SERVER_CERT_PATH (or else SSL_CERT_FILE), MLFLOW_TRACKING_CLIENT_CERT_PATH and
-    MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. Its plugins for authentication and AWS signatures are not
+    MLFLOW_TRACKING_INSECURE_TLS also work as in MLflow. AWS request signing and MLflow's authentication plugins are not
     supported."""
 
 

@@ -138,7 +138,7 @@ class SubmittedFederation:
             return "\n".join(map(readable, lines))
 
     def suspend(self) -> None:
-        """Stop all pods and keep the volume."""
+        """Stop all pods of the federation. The controller's volume, with its checkpoints, is kept."""
         with as_run_error():
             federations.suspend(self._cluster, self.name, True)
 

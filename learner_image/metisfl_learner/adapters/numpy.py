@@ -37,8 +37,9 @@ class NumpyLearner(Learner):
 
     `train` and `test` are (inputs, targets); `test` may have length 0.
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
-    need `predict(weights, inputs)`, which returns values, boolean decisions, or a logit for each class.
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. To use
+    them, also pass a function `predict(weights, inputs)` that returns regression values, boolean decisions, or a logit
+    for each class.
 
     With differential privacy, `gradient` gets read-only weights, and the learner is refused if the gradient of a batch
     is not the mean of its examples' gradients.

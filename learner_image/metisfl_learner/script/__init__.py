@@ -1,11 +1,11 @@
 """This module runs an existing training script in a federation (docs/learners/scripts.md).
 
-`rounds`, `federate` and `context` run in the script, and open no connection. `learner.ScriptLearner` runs in the
-learner's process and starts the script. The script and the learner communicate only through a shared folder (see the
-module `exchange`).
+The functions `rounds`, `federate` and `context` run in the script's process, and open no network connection.
+`learner.ScriptLearner` runs in the learner's process and starts the script. The script and the learner communicate only
+through a shared folder (see the module `exchange`).
 
-The shared folder is in the learner's state directory. It needs room for three copies of the trained tensors, one copy
-of the frozen tensors, and the final model.
+The folder through which the script and the learner exchange models is in the learner's state directory. It needs room
+for three copies of the trained tensors, one copy of the frozen tensors, and the final model.
 """
 
 from __future__ import annotations
@@ -37,30 +37,33 @@ def rounds(
     version.
 
     - `model`: a torch module, which may be wrapped in DistributedDataParallel, sharded by FSDP2, or compiled. You can
-      also pass a dictionary of NumPy arrays, which are changed in place; read-only arrays are frozen.
+      also pass a dictionary of NumPy arrays, which are changed in place; read-only arrays are treated as frozen
+      tensors, which are not trained.
     - `examples`, `test_examples`: the site's DataLoaders, data sets or tuples of arrays, or only their numbers of
-      examples. They are the totals of the site, not the share of one rank. If you pass only numbers, the learner cannot
-      detect that the split into training and held-out examples has changed.
+      examples. In distributed training, pass the data or numbers of the whole site, not the share of one rank. If you
+      pass only numbers, the learner cannot detect that the split into training and held-out examples has changed.
     - `evaluate`: a function that returns the site's metrics by name, or an `Evaluation`. It runs in all ranks. If each
       rank evaluates a part of the data, return an `Evaluation` with the number of that rank's examples. Otherwise, the
       metrics of rank 0 are used. For a model with lazy layers, the function also runs once before the first round.
-    - `batch_size`: the examples in one optimiser step, over all ranks. A policy with `minBatchSize` requires it.
+    - `batch_size`: the number of examples in one optimiser step, summed over all ranks. This argument is required if
+      the site's policy sets `minBatchSize`.
     - `send`: which tensors of a module are sent in each round, as for `TorchLearner`.
-    - `alone`: the number of epochs outside of a federation.
-    - `not_trainable`: for a dictionary, the names of arrays that no optimiser trains. Codecs do not round them, and
-      server optimisers only average them. The statistics of BatchNorm are recognised by their usual names.
+    - `alone`: the number of epochs to train for when the script runs on its own, outside of a federation.
+    - `not_trainable`: if `model` is a dictionary, the names of the arrays that no optimiser trains. These arrays are
+      not rounded when updates are compressed, and the controller averages them without applying a server optimiser. The
+      statistics of BatchNorm are recognised by their usual names.
     - `keep`: the objects whose state is restored when the script restarts, such as `[optimizer, scheduler]`. You can
-      pass objects with `state_dict()`, generators of random numbers, and dictionaries. Personal tensors, tensors that
-      these optimisers train outside the model, and the global generators of the CPU and the model's devices are then
-      kept too.
+      pass objects with `state_dict()`, generators of random numbers, and dictionaries. If you pass `keep`, a restart
+      also restores personal tensors (those that are trained but never sent), any tensors outside `model` that the
+      listed optimisers train, and the global random generators of the CPU and the model's devices.
 
     Each rank saves the objects in `keep` after each round. A round that crashes, diverges, is cancelled or is repeated
     has no effect on them. After a restart, the saved learning rate replaces the one in the code. The state directory
     needs room for three copies of these objects, or four with `protocol.synchronous.overlap`.
 
-    The script receives no final model if the federation fails or sets `learner.withholdModel`. A script whose updates
-    go through an aggregator receives no final model either, unless it runs on the machine of
-    `metisfl join --aggregate`.
+    The script receives no final model if the federation fails or sets `learner.withholdModel`. The same is true if the
+    script's updates go through an aggregator, which combines the updates of a group of learners, unless the script runs
+    on the machine where `metisfl join --aggregate` started that aggregator.
 
     If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
     `metisfl run --resume` runs that code again. If the script's pod is being removed, that code has at most 30 seconds
@@ -72,7 +75,8 @@ def rounds(
     When the federation ends, even if `targetMetric` or `plateau` ends it early, a script has 30 minutes to finish its
     round (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
 
-    Without a final model, the script exits with status 1, and the code after its loop does not run.
+    If the federation ends without sending the script a final model, the script exits with status 1, and the code after
+    its loop does not run.
 
     Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
     ends without a final model.
@@ -85,22 +89,26 @@ def rounds(
 
 
 def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "trainable") -> None:
-    """Let one `trainer.train()` of Transformers or TRL, or one `trainer.fit()` of Lightning, span all rounds. The
-    trainer's optimiser, schedule and data order continue from round to round. Outside of a federation, this function
-    does nothing.
+    """Connect a trainer to the federation, so that a single call of `trainer.train()` (Transformers or TRL) or
+    `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to
+    round. Outside of a federation, this function does nothing.
 
     - `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
     - `send`: which tensors are sent in each round, as for `rounds`. A trainer that unfreezes layers later needs
       `"all"`.
 
-    Metrics are those of `trainer.evaluate()` without the prefix `eval_`, or those that a LightningModule logs in its
-    validation. If the trainer has too few steps left for a round, that round fails before it begins, and the script
-    starts again with a new schedule. A cancelled round still uses up its steps.
+    The learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, or those that a LightningModule
+    logs in its validation.
 
-    A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. With
-    `training.steps`, Lightning then begins a new epoch, and the Trainer of Transformers may draw different random
-    numbers for its data. You get the warning `ScriptRestarted` in these cases, and also if a DataLoader has persistent
-    workers. Only Lightning keeps the `state_dict()` of your callbacks.
+    The total number of steps or epochs that you configure in the trainer must cover all rounds. If too few steps are
+    left for a round, that round fails before training begins, and the script is restarted with a new learning-rate
+    schedule. The steps of a cancelled round also count towards the total.
+
+    A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. If
+    `training.steps` sets the length of a round, the trainer may not continue exactly where it stopped: Lightning begins
+    a new epoch, and the Trainer of Transformers may draw different random numbers for its data. You get the warning
+    `ScriptRestarted` in these cases, and also if a DataLoader has persistent workers. The `state_dict()` of your
+    callbacks is restored only with Lightning.
 
     To enforce the `minBatchSize` of a site's policy, the batch size is read from the trainer's DataLoader, unless the
     loader has a custom batch sampler.
@@ -122,6 +130,6 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
 
 def context() -> ScriptContext:
     """Return the script's parameters and its partition of the data. Outside of a federation, there are no parameters,
-    and the partition is 0 of 1."""
+    and there is a single partition (`index` 0, `count` 1)."""
     exchange = Exchange.of_script()
     return ScriptContext() if exchange is None else exchange.read_context()

@@ -58,8 +58,8 @@ class _Round:
 
 
 class Epoch(int):
-    """The index of an epoch from 0, as `range` gives it. The index follows the federation's rounds, so values may be
-    skipped or repeated.
+    """The index of an epoch from 0, as `range` gives it. The index is computed from the federation's round, so it skips
+    values if the learner misses a round, and repeats them if a round is repeated.
 
     If the script runs outside of a federation, the attributes that come from `spec.training` are None.
 
@@ -105,8 +105,9 @@ class Epoch(int):
         return self._round.cancelled()
 
     def report(self, metrics: Mapping[str, Any], *, steps: int = 0) -> None:
-        """Send metrics of the training with the update, as the mean of the ranks that report them. If you do not use a
-        torch optimiser, pass the number of steps in this epoch as `steps`."""
+        """Send training metrics to the controller together with the model update. In distributed training, each metric
+        is averaged over the ranks that report it. If you do not use a torch optimiser, pass the number of steps in this
+        epoch as `steps`."""
         self._round.metrics.update(_numbers(metrics))
         self._round.steps += steps
 

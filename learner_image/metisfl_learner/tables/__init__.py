@@ -2,8 +2,9 @@
 rows for prediction.
 
 The work is divided among submodules. `files` chooses the reader for the file's format, and `headings` finds the column
-headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that are not examples, and `table`
-builds the model's inputs. These submodules need the extra `tables`, so they are imported on first use.
+headings. `numbers` and `categories` convert the cells, `other_rows` finds rows that hold no example, such as totals,
+and `table` builds the model's inputs. These submodules need the optional dependencies of the pip extra `tables`, so
+they are imported on first use.
 """
 
 from __future__ import annotations

@@ -39,13 +39,15 @@ class FlowerLearner(Learner):
 
     `weights` is the model before training: arrays or tensors by name, such as the state_dict of a new model, or a list.
     If you omit it, the learner calls the client's `get_parameters`. `not_trainable` has the names or indices of
-    buffers, which server optimisers must leave alone. The buffers of batch normalisation are recognised automatically.
-    Flower's `context.state` is kept between rounds, like any other state of a learner.
+    the model's buffers, which the controller averages without applying a server optimiser. The buffers of batch
+    normalisation are recognised automatically. Flower's `context.state` is kept between rounds, like any other state of
+    a learner.
 
     The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions". The
-    method `config` lists the settings that it gets. The client trains for whole epochs, so a number of steps is rounded
-    to epochs. The adapter does not add FedProx's proximal term. If the client adds that term itself, using
-    "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. A cancelled task ends when the client returns.
+    method `config` lists the settings that it gets. The client trains for whole epochs, so `training.steps` is rounded
+    to a whole number of epochs. The adapter does not add FedProx's proximal term. If the client adds that term itself,
+    using "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. The adapter cannot interrupt the client, so a
+    cancelled task ends only when the client returns.
 
     The constructor lets the client evaluate the model, to learn how many held-out examples it has. Raises ValueError if
     there is no model.
@@ -139,8 +141,8 @@ class FlowerLearner(Learner):
         - "proximal-mu": `training.proximalMu`.
         - "server-round": the round.
 
-        The app also gets `[tool.flwr.app.config]` of its pyproject.toml. Those values replace the defaults of
-        `spec.training`.
+        The Flower app also gets the settings under `[tool.flwr.app.config]` in its pyproject.toml. Such a setting
+        overrides the corresponding field of `spec.training` only if that field has its default value.
         """
         return {
             **self._app_settings.config(task),

@@ -54,12 +54,14 @@ class JaxLearner(Learner):
 
     If `optimizer` is a function such as `optax.sgd`, it gets the task's learning rate. An optimiser such as
     `optax.adam(1e-3)` keeps its own rate. The optimiser's state begins anew with each task, unless `keep_optimizer` is
-    set. `metrics(params, *batch)` returns means over held-out examples by name, by default the loss. For a mean over
-    something else, such as tokens, it returns a pair: the mean, and the number of values in that mean.
+    set. `metrics(params, *batch)` returns a dictionary of metrics, each a mean over a batch of held-out examples.
+    Without this function, only the loss is reported. If a metric is a mean over something else, such as tokens, give
+    its value as a pair: the mean, and the number of values in that mean.
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. They
-    need `predict`, which gets the arguments of `metrics` and returns the outputs and the targets: values, boolean
-    decisions, or logits and the numbers of the classes.
+    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. To use
+    them, also pass a function `predict`, which takes the same arguments as `metrics` and returns the outputs and the
+    targets. The outputs can be regression values, boolean decisions or logits. With logits, the targets are class
+    indices.
 
     If the model has running statistics or random keys, pass them as `state`. The learner then calls
     `loss(params, state, *batch)`, which returns the loss and the next state, and `metrics(params, state, *batch)`.

@@ -46,18 +46,22 @@ class KerasLearner(Learner):
     The learner uses the loss, metrics, optimiser and learning rate that you passed to `compile`. It uses the learning
     rate of `spec.training` instead if you set `learning_rate_of_task`, or if the federation uses SCAFFOLD and the
     optimiser is SGD without momentum or a schedule. The optimiser's state begins anew with each task, unless
-    `keep_optimizer` is set. `callbacks` and `class_weight` are given to `fit`, whose epochs are counted over all tasks.
+    `keep_optimizer` is set. `callbacks` and `class_weight` are passed to `fit`. The epoch numbers in `fit` continue
+    from round to round.
 
 
     `train` and `test` are the training and held-out data. Each is a tuple `(x, y)` or `(x, y, sample_weight)`, a
     tf.data.Dataset, a PyDataset or a PyTorch DataLoader. `test` may be empty. `pooled_metrics` lists metrics such as
-    "f1" or "rmse", which the controller computes over the examples of all sites; they take a second pass over `test`.
+    "f1" or "rmse", which the controller computes over the examples of all sites. These metrics require a second pass
+    over `test`.
 
-    A learning rate that a callback has set is kept, so LearningRateScheduler works as in one long `fit`. Without
-    `keep_optimizer`, a LearningRateSchedule starts again in each round. Callbacks that count epochs without improvement
-    also start again in each round, and they get no `val_` metrics. Keras's "accuracy" is wrong for a single logit, for
-    multiple labels and with `ignore_class`. The learner then leaves it out, and a warning names the metric to use
-    instead.
+    A learning rate that a callback has set is kept for the next round, so LearningRateScheduler works as in one long
+    `fit`. Without `keep_optimizer`, a LearningRateSchedule starts again in each round. Callbacks that count epochs
+    without improvement also start again in each round, and they get no `val_` metrics.
+
+    Keras's metric "accuracy" gives wrong values if the model outputs a single logit, if it is a multi-label model, or
+    if the loss uses `ignore_class`. In these cases, the learner does not report that metric, and a warning names the
+    metric to use instead.
 
     Raises ValueError for a model that is not compiled, and for data that cannot be trained on.
     """

@@ -50,17 +50,20 @@ class LightningLearner(ModuleLearner):
     - `keep_optimizer`: each task's optimisers begin with the state of the previous task's optimisers, such as Adam's
       moments.
     - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
-      validation_step() then returns {"outputs": …, "targets": …}, with values, boolean decisions or logits as outputs.
+      To use them, return {"outputs": …, "targets": …} from validation_step(). The outputs can be regression values,
+      boolean decisions or logits.
     - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
-      max_steps are totals of all rounds.
+      max_steps count the epochs and steps of all rounds together.
 
     A module that reads `trainer.max_epochs` or `trainer.estimated_stepping_batches` needs the option max_epochs.
-    Callbacks and the module's Python attributes do not survive a restart. EarlyStopping, callbacks for gradual
-    unfreezing and weight averaging, and options that choose devices or shorten a round are refused.
+    Callbacks and the module's Python attributes do not survive a restart. The learner refuses EarlyStopping, and
+    callbacks for gradual unfreezing or weight averaging. It also refuses Trainer options that choose devices or shorten
+    a round, such as `devices` and `limit_train_batches`.
 
     prepare_data(), setup() and configure_model() run once, when the learner starts, and teardown() does not run.
 
-    Raises TypeError for other modules and unusable data, and ValueError for options that a learner cannot use.
+    Raises TypeError if `model` is not a LightningModule or the data cannot be used. Raises ValueError for options that
+    a learner cannot use.
     """
 
     framework = "lightning"

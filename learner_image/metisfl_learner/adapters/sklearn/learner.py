@@ -63,8 +63,9 @@ class SklearnLearner(Learner):
     with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans. Each estimator keeps its own settings,
     including its learning rate. For a classifier, `classes` must list all classes of the federation, even those that
     this learner's data lack. Scalers in a pipeline are sent with the model, so all sites use the scalers of the learner
-    that provided the initial model. Override `measure` for other metrics. The columns of tables, the classes, and the
-    categories and vocabularies of fitted transformers become `input_names`.
+    that provided the initial model. To report your own metrics, override `measure`. The controller checks that all
+    sites have the same table columns and classes, and that their fitted transformers have the same categories and
+    vocabularies (see `Learner.input_names`).
 
     `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. With
     two classes, the positive class is the one that sorts last.
@@ -73,20 +74,22 @@ class SklearnLearner(Learner):
     learning rate (docs/privacy/differential-privacy.md).
 
     The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site does not change the
-    coefficients of columns that are constant in its data. In the average, each centre of MiniBatchKMeans is weighted by
-    the number of examples that are assigned to it.
+    coefficients of columns that are constant in its data. When the sites' MiniBatchKMeans models are averaged, each
+    cluster centre is weighted by the number of examples that are assigned to it.
 
     Classifiers report accuracy and, if they predict probabilities, the loss. With multiple labels, both are means over
     the labels. Regressors report their squared error.
 
     Differential privacy supports LogisticRegression, SGDClassifier, Perceptron, SGDRegressor, ElasticNet, Lasso,
-    PoissonRegressor and GammaRegressor, also with sparse inputs or a dictionary as `class_weight`. It refuses other
-    estimators, classifiers without `classes`, `class_weight="balanced"`, and pipeline steps that are fitted to
-    examples, even if that was done beforehand.
+    PoissonRegressor and GammaRegressor, also with sparse inputs or a dictionary as `class_weight`. With differential
+    privacy, the learner refuses all other estimators, classifiers for which you do not pass `classes`, and
+    `class_weight="balanced"`. It also refuses pipeline steps that learn from data, even if you have fitted them
+    beforehand.
 
-    Estimators such as SGDClassifier normally take a step for each row. Under a policy's `minBatchSize`, they take the
-    mean of these steps for each batch, and train much more slowly. With an estimator from another package, the learner
-    can only count the rows of a step if the estimator has a `batch_size`.
+    Estimators such as SGDClassifier normally take a step for each row. If the site's policy sets `minBatchSize`, they
+    take only one step for each batch, the mean of the steps for its rows, and so train much more slowly. To enforce
+    `minBatchSize`, the learner must know how many rows each step uses. For an estimator that is not part of
+    scikit-learn, it knows this only if the estimator has a `batch_size`.
 
     For the metric `c_index`, a regressor must predict the survival time, and accept a `y` with two columns, the time
     and the event. SGDRegressor accepts only one column, so you cannot use it.
@@ -287,9 +290,9 @@ def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterabl
     """Return a copy of an estimator or a pipeline that has the trained weights from a model file
     (`metisfl.read_model`).
 
-    `examples` can have any number of input rows, because only their columns matter. `classes` is the same as for
-    SklearnLearner. Raises ValueError if the arrays do not fit, or if the model was trained with other columns, classes
-    or vocabularies.
+    `examples` is a sample of the model's inputs. It can have any number of rows, because only its columns matter.
+    `classes` is the same as for SklearnLearner. Raises ValueError if the arrays do not fit, or if the model was trained
+    with other columns, classes or vocabularies.
     """
     known = _known_classes(estimator, classes, [])
     model = estimators.prepare(estimator, examples, _any_targets(weights, _length(examples), known), known)

@@ -1,4 +1,4 @@
-"""PyTorch: `TorchLearner` has the training loop, for a module and its data."""
+"""This is the adapter for PyTorch. You pass a module and its data, and `TorchLearner` provides the training loop."""
 
 from metisfl_learner.adapters.common import EVALUATION_BATCH
 from metisfl_learner.adapters.torch.batch_norm import names_without_batch_norm

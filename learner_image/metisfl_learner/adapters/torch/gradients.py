@@ -38,7 +38,8 @@ class Correction:
     """Applies SCAFFOLD's correction c − c_i (see `TrainingTask.correction`) to a module's parameters, which it matches
     by name.
 
-    `module` may also be a mapping of the parameters, if the global model has other names for them.
+    If the parameters have different names in the global model than in your module, pass a mapping from the global names
+    to the parameters as `module`.
     """
 
     def __init__(self, module: nn.Module | Mapping[str, nn.Parameter], correction: Mapping[str, Array]) -> None:
@@ -52,8 +53,9 @@ class Correction:
     def add_to_weights(self, learning_rate: float, optimizers: Iterable[Any] = ()) -> None:
         """Subtract learning_rate · (c − c_i) from the parameters. Call it after each step of the optimiser.
 
-        `learning_rate`: the task's learning rate, even if the optimiser uses a different rate.
-        `optimizers`: if a scheduler has lowered their rates, the correction is lowered by the same factor.
+        - `learning_rate`: the task's learning rate, even if the optimiser uses a different rate.
+        - `optimizers`: the optimisers that train the parameters. If a scheduler has lowered their learning rates, the
+          correction is lowered by the same factor.
         """
         factors = _schedule_factors(optimizers)
         with torch.no_grad():

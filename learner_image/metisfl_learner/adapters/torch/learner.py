@@ -82,7 +82,7 @@ class TorchLearner(ModuleLearner):
 
     - `train`, `test`: the training and held-out data. Each is a map-style data set, a DataLoader over such a data set,
       a dictionary of tensors, or a tuple of tensors with the targets last. `test` may be empty or None. A `Reusable`
-      learner leaves both out.
+      learner omits both arguments, and calls `set_examples` instead.
     - `loss`: maps the model's outputs and the targets to the mean loss of a batch. By default, the learner uses the
       loss that the model returns. If the model returns no loss, the learner uses cross-entropy, and refuses targets
       that are not classes.
@@ -92,20 +92,22 @@ class TorchLearner(ModuleLearner):
     - `scheduler_interval`: whether the scheduler is stepped after each "epoch" or each "step".
     - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step. The norm includes
       FedProx's proximal term, but not SCAFFOLD's correction.
-    - `metrics`: functions of the outputs and targets of all held-out examples, by name. Override `measure` for metrics
-      that are means over examples. By default, `measure` reports the loss and, for classification, the accuracy.
-      Batches of different lengths are padded: outputs with 0, labels with the label that the loss ignores, and float
-      targets with NaN. If a function raises ValueError, its metric is left out.
+    - `metrics`: a mapping from metric names to functions. Each function gets the outputs and targets of all held-out
+      examples at once. If sequence lengths differ between batches, outputs are padded with 0, labels with the label
+      that the loss ignores, and float targets with NaN. If a function raises ValueError, its metric is left out. For
+      metrics that are means over examples, override `measure` instead. By default, `measure` reports the loss and, for
+      classification, the accuracy.
     - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
     - `keep_optimizer`: each task's optimiser begins with the state of the previous task's optimiser, such as Adam's
       moments.
     - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
     - `collate`: makes a batch of the examples of a data set, as in a DataLoader.
-    - `send`: which tensors are sent in each round. Pass "all", "trainable" for the buffers and the parameters that need
-      a gradient, or a list of tensor names or patterns such as `"encoder.*"`.
-    - `micro_batch_size`: the most examples that the model gets at once. Larger batches are divided, and their gradients
-      added, which takes less memory and gives the same steps. If `loss` compares the examples of a batch with each
-      other, as a contrastive loss does, the model runs twice.
+    - `send`: which tensors are sent in each round. "all" sends every tensor. "trainable" sends the parameters that need
+      a gradient, and the buffers. You can also pass a list of tensor names or patterns such as `"encoder.*"`.
+    - `micro_batch_size`: the maximum number of examples in one forward pass. A larger batch is split into parts whose
+      gradients are accumulated, which takes less memory and gives the same optimiser steps. If `loss` compares the
+      examples of a batch with each other, as a contrastive loss does, each part needs two forward passes: one to
+      compute the loss of the whole batch, and one to compute the gradients.
 
     Buffers, such as the running statistics of BatchNorm, and parameters that need no gradient are sent too, but are
     marked as not trainable.
@@ -117,18 +119,19 @@ class TorchLearner(ModuleLearner):
     - `loss` can be your own function that calls one of PyTorch's cross-entropy losses, for example after reshaping its
       arguments. If you use any other loss that is not a mean over examples, override `loss_terms`.
     - With BatchNorm, a last batch of one example is left out.
-    - A scheduler assumes that all earlier rounds were as long as the current one. With `training.steps`, each round
-      counts as one epoch.
-    - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. They are
-      then trained and saved as float32, and an `initialModel` must store them as float32, too.
+    - To find the current position in a learning-rate schedule, the learner assumes that all earlier rounds were as long
+      as the current one. With `training.steps`, each round counts as one epoch of the schedule.
+    - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. With
+      either setting, the learner trains and saves them as float32, and an `initialModel` must store them as float32,
+      too.
     - The tensors of a model in torch.compile or DataParallel are saved without the prefixes `_orig_mod.` and
       `module.`, unless your class overrides `train` or `evaluate`.
 
     The learner needs memory for two more copies of the model than a plain training loop, or three if you override
     `train`.
 
-    Tensors have the names of `state_dict()`. With `send="trainable"`, buffers with integers of 2^40 or more are frozen,
-    because a mean would round them.
+    Tensors have the names of `state_dict()`. With `send="trainable"`, a buffer that contains integers of 2^40 or more
+    is treated as a constant and is not averaged, because averaging would round such large values.
 
     Raises TypeError for data without a length. Raises ValueError if there are no training examples, unless the learner
     is an evaluator.
@@ -283,8 +286,8 @@ class TorchLearner(ModuleLearner):
         - `(x, y)` calls `model(x)`.
         - `(a, b, y)` and `((a, b), y)` call `model(a, b)`.
         - `({"a": a, "b": b}, y)` calls `model(a=a, b=b)`.
-        - `{"a": a, "b": b, "labels": y}` does the same, with `labels=y` if the model accepts that argument. Keys that
-          the model does not accept are left out.
+        - `{"a": a, "b": b, "labels": y}` calls `model(a=a, b=b)`, and also passes `labels=y` if the model accepts that
+          argument. Keys that the model does not accept are left out.
         """
         return call(self.model, batch)
 

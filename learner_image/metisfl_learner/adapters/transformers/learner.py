@@ -38,7 +38,7 @@ class TransformersLearner(TorchLearner):
       single data set, every tenth example is held out. A part without labels is not used for evaluation.
     - `collator`: makes a batch of examples; by default, shorter texts are padded. A collator that is not from
       Transformers gets all columns, also those that the model does not accept.
-    - `tokenizer`: its vocabulary is compared with those of the other sites; by default, the collator's tokenizer.
+    - `tokenizer`: used to check that all sites have the same vocabulary. The default is the collator's tokenizer.
     - `options`: further arguments of TorchLearner. Three defaults differ here: the optimiser is AdamW and keeps its
       state from task to task, `micro_batch_size` is 32, and `send` is "trainable". For a model with LoRA, only the
       adapters are therefore sent in each round.
@@ -49,7 +49,7 @@ class TransformersLearner(TorchLearner):
     from the other sites'. To avoid that, quantise the base model once, save it with `save_pretrained`, and load that
     folder at every site.
 
-    To train like the `Trainer`, add `max_grad_norm=1.0`, a `scheduler` and `scheduler_interval="step"`.
+    To train as Hugging Face's `Trainer` does, pass `max_grad_norm=1.0`, a `scheduler` and `scheduler_interval="step"`.
     """
 
     framework = "transformers"
