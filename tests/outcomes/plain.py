@@ -99,10 +99,11 @@ def _held_out_loss(weights):
     return loss(weights, *problems.held_out_examples())
 
 
-def optimizer_of(problem):
+def optimizer_of(problem, learning_rate=None):
+    rate = learning_rate or problem.learning_rate
     if problem.setting == Setting.FINE_TUNING:
-        return AdamW(problem.learning_rate)
-    return Sgd(problem.learning_rate, problem.momentum)
+        return AdamW(rate)
+    return Sgd(rate, problem.momentum)
 
 
 class Sgd:

@@ -20,7 +20,7 @@ class Site(Learner):
 
     def train(self, weights, task):
         model = {name: np.array(array) for name, array in weights.items()}
-        optimizer = plain.optimizer_of(self.problem)
+        optimizer = plain.optimizer_of(self.problem, task.learning_rate)
         for batch in task.batches(self.train_examples):
             optimizer.step(model, plain.gradients(model, self.images[batch], self.labels[batch]))
         return TrainingResult(model, self.train_examples)
