@@ -40,8 +40,8 @@ class FlowerLearner(Learner):
     `weights` is the model before training: arrays or tensors by name, such as the state_dict of a new model, or a list.
     If you omit it, the learner calls the client's `get_parameters`. `not_trainable` has the names or indices of
     the model's buffers, which the controller averages without applying a server optimiser. The buffers of batch
-    normalisation are recognised automatically. Flower's `context.state` is kept between rounds, like any other state of
-    a learner.
+    normalisation are recognised automatically, but in a list of unnamed Keras arrays only if they still have their
+    initial values. Flower's `context.state` is kept between rounds, like any other state of a learner.
 
     The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions". The
     method `config` lists the settings that it gets. The client trains for whole epochs, so `training.steps` is rounded
