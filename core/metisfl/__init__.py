@@ -1,7 +1,7 @@
 """This package has the code that all components share, such as the Federation object and the wire format.
 
-`metisfl.run` runs a federation from Python, `metisfl.submit` does so in a cluster, `metisfl.simulate` simulates one,
-and `metisfl.read_model` reads a trained model.
+`metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, `metisfl.simulate`
+simulates one, and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations

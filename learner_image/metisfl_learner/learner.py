@@ -49,16 +49,19 @@ class TaskCancelled(BaseException):
 
     It does not derive from Exception, so that `except Exception` in a learner's code does not catch it.
 
-    If the code has not returned 20 seconds after its task was cancelled, the log shows its stack, and the federation
-    continues without this learner. After half an hour (parameter `cancelSeconds`), the learner ends with exit status 7.
-    If the task had run for longer than that before it was cancelled, the limit is the task's running time instead: a
-    task that is cancelled after two hours gets two more hours. Code that holds Python's global interpreter lock also
-    stops the learner's heartbeats to the controller. Such a process has to be killed.
+    If your `train` or `evaluate` has not returned 20 seconds after its task was cancelled, the learner logs a stack
+    trace, and the federation continues without this learner. If the method has still not returned after half an hour
+    (the learner parameter `cancelSeconds`), the process exits with status 7. A task that had already run for longer
+    than `cancelSeconds` gets more time: a task that is cancelled after two hours, for example, gets another two hours.
+
+    If your code hangs while it holds Python's global interpreter lock, the learner can neither send heartbeats to the
+    controller nor exit by itself. The process then has to be killed.
     """
 
 
 class Capability(StrEnum):
-    """Optional training features that a learner's code can support, and that `spec` may require."""
+    """Optional training features that a learner's code can support, and that a Federation's settings may require. List
+    the features that your learner supports in `Learner.supports`."""
 
     PROXIMAL_TERM = "ProximalTerm"
     """The learner can train with `TrainingTask.proximal_mu`."""
@@ -70,11 +73,11 @@ class Capability(StrEnum):
     """The learner can train with `TrainingTask.privacy`."""
 
     SHARED_NOISE = "SharedNoise"
-    """The learner can train with `TrainingTask.privacy` when its `is_shared` is true."""
+    """The learner can train with `TrainingTask.privacy` when `privacy.is_shared` is true."""
 
 
 class ParameterError(ValueError):
-    """Raised if a parameter of the Federation is invalid for this learner."""
+    """Raised if a learner parameter (an entry of `LearnerContext.parameters`) has an invalid value."""
 
 
 @dataclass(frozen=True)
@@ -99,16 +102,19 @@ class Layouts:
 
 @dataclass(frozen=True)
 class LearnerContext:
-    """Tells a learner about its place in the federation."""
+    """The object that is passed to a learner's constructor. It holds the learner's name, its settings and the index of
+    its data partition."""
 
     learner_id: str
     federation: str
     parameters: Mapping[str, str]
-    """spec.learner.parameters, overridden by those of the group."""
+    """The learner parameters: `spec.learner.parameters`, merged with the `parameters` of the learner's group, which
+    take precedence."""
 
     partition: PartitionPlace
     state_dir: Path | None
-    """Folder that is kept when the process restarts, if there is one."""
+    """The state directory, a folder whose files survive a restart of the process. It is None if the learner has no such
+    folder."""
 
     logger: ContextLogger
     evaluator: bool = False
@@ -118,30 +124,33 @@ class LearnerContext:
     """Distinguishes this federation from others with the same name."""
 
     private_training: bool = field(default=False, kw_only=True)
-    """Whether every training has differential privacy: see `TrainingTask.privacy`."""
+    """Whether the learner must train with differential privacy: see `TrainingTask.privacy`."""
 
     shared_noise: bool = field(default=False, kw_only=True)
     """Whether each learner adds only a share of the noise for differential privacy: see `PrivateTraining.submit`."""
 
     private_metrics: bool = field(default=False, kw_only=True)
-    """Whether metrics have noise. `evaluate` must then return the sums of `PooledMetrics(["predictions"])`."""
+    """Whether noise is added to the metrics for differential privacy. `evaluate` must then return the sums of
+    `PooledMetrics(["predictions"])`."""
 
     fixed_seeds: bool = field(default=False, kw_only=True)
     """If true, adapters seed the global random generators from the round and the partition, so that training is
-    reproducible. The controller knows both values. If false, the operating system seeds the generators."""
+    reproducible. The seeds are then not secret, because the controller knows the round and the partition. If false, the
+    operating system seeds the generators."""
 
     seed: int | None = field(default=None, kw_only=True)
     """The value of `training.seed`, for random generators of your own, such as JAX's keys. The global generators are
-    seeded with it before the learner's constructor runs. It is None if the field is not set, or if `fixed_seeds` is
-    false."""
+    seeded with it before the learner's constructor runs. It is None if `training.seed` is not set, or if `fixed_seeds`
+    is false."""
 
     all_trainable: bool = field(default=False, kw_only=True)
     """True if the federation's model has no `not_trainable` tensors, or if there is no model yet and `plain_mean` is
     set."""
 
     wrapped_name: str | None = field(default="", kw_only=True)
-    """torch.compile and DataParallel add prefixes to the names of tensors. If the federation's model has such names,
-    this is one of them. It is None if the controller's release is too old to report this."""
+    """torch.compile and DataParallel add prefixes to the names of tensors. If the tensor names of the global model have
+    such a prefix, this attribute holds one of those names as an example. It is None if the controller's release is too
+    old to report this."""
 
     frozen_scales: bool = field(default=True, kw_only=True)
     """Whether the scales of quantised weights count as frozen tensors. This is false if an earlier release started the
@@ -175,34 +184,41 @@ class LearnerContext:
         divide: bool = False,
         **options: Any,
     ) -> Table:
-        """Read the columns of `spec.table` by their names, and prepare them for a model (docs/tables/columns.md).
+        """Read the table `source`, and prepare the columns that `spec.table` declares as the inputs and targets of a
+        model (docs/tables/columns.md).
 
         - `source`: the path of a file in a supported format, such as CSV, Excel or Parquet, or a pandas DataFrame.
-        - `held_out`: the fraction of the rows that become `test`. The default is 0.2. Changes to other rows never move
-          a row between `train` and `test`. An evaluator (a learner that only evaluates) gets all rows as `test` if it
-          has a file of its own (docs/tables/statistics.md).
+        - `held_out`: the fraction of the rows that are held out for evaluation, in `Table.test`. The default is 0.2.
+          Whether a row is held out does not change when you add, edit or remove other rows. An evaluator (a learner
+          that only evaluates) gets all rows in `Table.test` if it has a data file of its own
+          (docs/tables/statistics.md).
         - `fold`: an alternative to `held_out`. The pair (k, n) divides the rows into n folds, and holds out fold k,
           counted from 0.
-        - `divide`: set this if all learners read the same table. Each learner then keeps about an equal share of the
-          rows, chosen by its `partition`. Identical rows go to the same learner, and so do all rows of one person if
-          `table.person` names a column that identifies persons.
-        - `options`: settings for parsing the file, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`.
-          The learner's parameters, such as `table.decimal` and `table.missing.chol`, override these options.
+        - `divide`: pass True if all learners read the same table. Each learner then keeps about an equal share of the
+          rows, selected by `context.partition`. Identical rows go to the same learner, and so do all rows of one person
+          if `table.person` names a column that identifies persons.
+        - `options`: settings for parsing the file, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`. The
+          second example treats 0 in the column "chol" as a missing value. The corresponding learner parameters in the
+          Federation, here `table.decimal` and `table.missing.chol`, take precedence over `options`.
 
-        Call this method in your learner's constructor. If the column statistics of all sites are not known yet, the
-        method interrupts the constructor with an exception, and the constructor is called again later. So read the
-        table before you do any other work, and do not catch BaseException.
+        Call this method in your learner's constructor. Preparing the columns can require statistics over all sites,
+        such as the means for scaling. If these statistics are not known yet, the method interrupts the constructor with
+        an exception, and the constructor is called again later. So read the table before you do any other work, and do
+        not catch BaseException.
 
-        A large table is read in up to four threads. The parameter `threads` can lower this number. If that parameter is
-        not set, OMP_NUM_THREADS is the limit.
+        A large table is read in up to four threads. To use fewer threads, set the learner parameter `threads`. If that
+        parameter is not set, the environment variable OMP_NUM_THREADS limits the number of threads.
 
-        An evaluator is a learner that only evaluates. Its parameter `table.evaluateOn` says which rows it uses. Without
-        that parameter, the rows depend on the arguments of this method. If you pass `fold`, the evaluator uses that
-        fold. Otherwise, it uses all rows if `source` is a path that is in its own group's parameters, but not in those
-        of any group that trains. It uses the held-out rows if it reads the same file as a group that trains. In the
-        remaining cases, the evaluator cannot tell whether other learners train on its rows, and warns with
-        `EvaluatorRows`. It then uses all rows if its site has set the path with `metisfl join -p`, and the held-out
-        rows of any other source, such as a DataFrame.
+        An evaluator is a learner that only evaluates. To choose the rows on which it evaluates, set its learner
+        parameter `table.evaluateOn` to `all` or `heldOut`. Without that parameter, the first matching rule applies:
+
+        - If you pass `fold`, the evaluator uses the rows of that fold.
+        - If the evaluator has a file of its own, it uses all rows. A file counts as its own if the path `source`
+          appears in the `parameters` of the evaluator's learner group, and of no group that trains.
+        - If the evaluator reads the same file as a group that trains, it uses the held-out rows.
+        - Otherwise, the evaluator cannot tell whether other learners train on its rows, and reports the warning
+          `EvaluatorRows`. If `source` is a path that the site passed with `metisfl join -p`, the evaluator uses all
+          rows. For any other `source`, such as a DataFrame, it uses the held-out rows.
 
         If a site's policy requires differential privacy, an evaluator at that site uses only the held-out rows, unless
         the site itself sets `table.evaluateOn=all`.
@@ -222,24 +238,28 @@ class LearnerContext:
         """Declare which person each example belongs to, so that differential privacy can protect all examples of a
         person together (`unit: Person`). In a federation without that setting, the call has no effect.
 
-        `train`, `test`: the person's id (a number or a string) for each training example and each held-out example, in
-        their order. No id may be in both `train` and `test`. The ids stay at the site. Call this method in your
-        learner's constructor. You can omit the call if `spec.table.person` names the column with the ids, and you pass
-        `table.train` and `table.test` unchanged to an adapter such as `TorchLearner`.
+        `train` lists a person id (a number or a string) for each training example, in the order of the examples. For
+        example, `train=[7, 7, 9]` says that the first two examples belong to the same person. `test` lists the ids for
+        the held-out examples. No id may be in both `train` and `test`. The ids stay at the site. Call this method in
+        your learner's constructor. You can omit the call if `spec.table.person` names the column with the ids, and you
+        pass `table.train` and `table.test` unchanged to an adapter such as `TorchLearner`.
         """
         self.person_ids.declare(train, test)
 
     def warn(self, reason: str, message: str, *, private: str = "", harmless: bool = False) -> None:
-        """Report a problem that does not stop the learner, in its log and in the federation's list of warnings.
+        """Report a problem that does not stop the learner. The warning appears in the learner's log and in the
+        federation's list of warnings.
 
-        - `reason`: a fixed name in CamelCase, such as "RowsDropped". Raises ValueError for other text.
+        - `reason`: a fixed name in CamelCase, such as "RowsDropped". The method raises ValueError if `reason` is not in
+          this form.
         - `message`: what happened and what to do. A site outside the cluster sends this text to the controller only if
           it has joined with `--share-errors`.
-        - `private`: additional text that is written to the learner's log, and is never sent. Values from data or
-          updates belong here.
-        - `harmless`: set this if neither the warning's occurrence nor its message depends on the values of rows. If the
-          federation's statistics or metrics are differentially private, only harmless warnings are sent to the
-          controller, and all others stay in the learner's log.
+        - `private`: additional text that is written to the learner's log, and is never sent. Put any values from the
+          site's data or model updates in `private`, not in `message`.
+        - `harmless`: pass True if the warning reveals nothing about the site's data: the values in the data must affect
+          neither `message` nor whether the warning is reported. If the federation's statistics or metrics are
+          differentially private, only harmless warnings are sent to the controller, and all others stay in the
+          learner's log.
         """
         # File names can contain surrogates, which neither protobuf nor a log in UTF-8 accepts.
         message, private = (str(text).encode(errors="replace").decode() for text in (message, private))
@@ -247,7 +267,8 @@ class LearnerContext:
             self.logger.warning("%s", f"{message} ({private})" if private else message)
 
     def integer(self, name: str, default: int) -> int:
-        """Return the parameter `name` as an int. Raises ParameterError if its value is not an integer."""
+        """Return `parameters[name]` as an int, or `default` if that parameter is not set. Raises ParameterError if its
+        value is not an integer."""
         text = self.parameters.get(name)
         try:
             return default if text is None else int(text)
@@ -255,7 +276,8 @@ class LearnerContext:
             raise ParameterError(f"parameter {name} is '{text}'; it must be a whole number") from None
 
     def number(self, name: str, default: float) -> float:
-        """Return the parameter `name` as a float. Raises ParameterError if it is not a finite number."""
+        """Return `parameters[name]` as a float, or `default` if that parameter is not set. Raises ParameterError if its
+        value is not a finite number."""
         text = self.parameters.get(name)
         try:
             value = default if text is None else float(text)
@@ -267,9 +289,10 @@ class LearnerContext:
 
     @property
     def threads(self) -> int:
-        """Number of threads for numerical libraries: parameter `threads`, by default 1.
+        """Number of threads for numerical libraries: the value of the learner parameter `threads`, or 1 by default.
 
-        Learners often run on the same machine. If each used all cores, they would slow each other down.
+        The default is low because several learners often run on the same machine. If each used all cores, they would
+        slow each other down.
         """
         threads = self.integer("threads", 1)
         if threads < 1:
@@ -278,14 +301,14 @@ class LearnerContext:
 
     @property
     def device(self) -> str:
-        """The device for PyTorch, such as "cpu" or "cuda:0": parameter `device`, by default a GPU if PyTorch can use
-        one."""
+        """The device for PyTorch, such as "cpu" or "cuda:0". The learner parameter `device` sets it. The default is a
+        GPU if PyTorch can use one."""
         return self.parameters.get("device") or automatic_device(self.partition.index)
 
     @property
     def cancel_seconds(self) -> float:
-        """Minimum time that `train` or `evaluate` may continue with a cancelled task before the learner exits:
-        parameter `cancelSeconds`, by default 1800."""
+        """The minimum number of seconds that the learner process waits for `train` or `evaluate` to return after a task
+        is cancelled, before the process exits. The learner parameter `cancelSeconds` sets it. The default is 1800."""
         seconds = self.number("cancelSeconds", CANCEL_SECONDS)
         if seconds <= 0:
             raise ParameterError(f"parameter cancelSeconds is '{seconds:g}'; it must be above 0")
@@ -310,12 +333,13 @@ class Progress:
 
 @dataclass(frozen=True)
 class TrainingTask:
-    """A training task with the settings of `spec.training`.
+    """The controller's request to train for one round, which is passed to `Learner.train`. It carries the settings of
+    `spec.training`.
 
-    With differential privacy for persons, `batches` yields the rows of the sampled persons, and `privacy.noisy_mean`
-    takes their gradients in that order. If you clip the gradients yourself, call `privacy.units(batch)` to get the rows
-    of each person. If your loop never groups the rows by person, it cannot have clipped each person's gradient, so the
-    learner refuses to send the update.
+    If differential privacy protects persons (`unit: Person`), each batch from `batches` contains the row indices of a
+    random sample of persons. Pass one gradient for each row to `privacy.noisy_mean`, in the order of the batch. If you
+    clip the gradients yourself, call `privacy.units(batch)` to get the rows of each person. If your loop never groups
+    the rows by person, it cannot have clipped each person's gradient, so the learner refuses to send the update.
     """
 
     round: int
@@ -352,12 +376,13 @@ class TrainingTask:
     """The controller's plan for spending the privacy budget. An aggregator passes it on to its group of learners."""
 
     usage: Usage | None = field(default=None, kw_only=True, repr=False, compare=False)
-    """Adapters use this to count the rows of each step, if the site's policy sets limits on them. `batches` counts its
-    rows automatically."""
+    """Records which training rows each step uses, so that the learner can enforce the limits of the site's policy, such
+    as `minBatchSize`. The method `batches` records its rows automatically."""
 
     @property
     def private_rng(self) -> PrivateRng:
-        """Random numbers that nobody can reproduce. Noise that protects data must come from here."""
+        """A generator of random numbers that nobody can reproduce. Draw any noise that protects data from this
+        generator."""
         return PrivateRng()
 
     @property
@@ -380,9 +405,10 @@ class TrainingTask:
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
         """Yield the row indices of each batch, for a data set with `examples` rows, until `steps` or all `epochs` are
-        done. Each epoch has a new order, and its last batch may be smaller. If that batch is below the `minBatchSize`
-        of the site's policy, it is merged with the previous batch. The method reports progress before each batch, and
-        so may raise TaskCancelled.
+        done. The rows are reshuffled for each epoch, and the last batch of an epoch may have fewer than `batch_size`
+        rows. If the site's policy sets `minBatchSize` and the last batch is smaller than that, it is merged with the
+        previous batch. Before each batch, the method calls `report`, which raises TaskCancelled if the task was
+        cancelled.
 
         With differential privacy, each batch is a random sample, whose size varies and may be 0. With `unit: Person`,
         persons are sampled instead of rows, and a batch contains the rows of the sampled persons. `batch_size` is then
@@ -407,7 +433,8 @@ class TrainingTask:
         return whole + (rest > 0 and not merged)
 
     def passes(self, examples: int) -> float:
-        """Return the number of epochs in `batches(examples)`. The last epoch may be incomplete."""
+        """Return the number of epochs that `batches(examples)` yields. The result is fractional, such as 2.5, if the
+        last epoch is incomplete."""
         whole, rest = divmod(self.batch_count(examples), self.epoch_batches(examples))
         return whole + rest * self.batch_size / self._units(examples)
 
@@ -429,26 +456,30 @@ class TrainingResult:
     """What `Learner.train` returns."""
 
     weights: Weights
-    """The trained model, with the same names, dtypes and shapes as the given one. All values must be finite."""
+    """The trained model, with the same names, dtypes and shapes as the `weights` that were passed to `train`. All
+    values must be finite."""
 
     examples: int
-    """Number of this learner's training examples, which is its weight in the average. At least 1."""
+    """The number of this learner's training examples, at least 1. By default, the controller weights the learner's
+    update by this number."""
 
     batches: int | None = None
     """Number of optimiser steps. The default assumes that you trained on all of `TrainingTask.batches(examples)`."""
 
     metrics: Mapping[str, float] = field(default_factory=dict)
-    """Finite numbers by name, such as the training loss."""
+    """Maps the names of training metrics to finite numbers, as in `{"loss": 0.4}`."""
 
     epochs: float | None = None
     """Number of passes over the examples. The default assumes that you trained on all of
     `TrainingTask.batches(examples)`."""
 
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
-    """The number of examples behind each metric that covers only some of them, as in `Evaluation.metric_examples`."""
+    """For each metric that was computed on only some of the examples, the number of those examples, as in
+    `Evaluation.metric_examples`."""
 
     privacy_spent: pb.PrivacySpent | None = field(default=None, kw_only=True, repr=False)
-    """An aggregator sets this to the privacy budget that its group of learners has spent."""
+    """Only an aggregator, which combines the updates of a group of learners, sets this field. It is the privacy budget
+    that the group has spent."""
 
     used_examples: int = field(default=0, kw_only=True, repr=False)
     """An aggregator sets this to the number of distinct examples that its group of learners trained on, or to 0 if that
@@ -460,14 +491,16 @@ class Evaluation:
     """What `Learner.evaluate` returns."""
 
     examples: int
-    """Number of held-out examples, which is the weight of the metrics in the federation's mean. At least 1."""
+    """The number of held-out examples, at least 1. The controller weights this learner's metrics by this number when it
+    averages the metrics of all learners."""
 
     metrics: Mapping[str, float]
-    """Finite numbers by name. Names match [A-Za-z_][A-Za-z0-9_]*; spec.termination.targetMetric refers to them."""
+    """Maps metric names to finite numbers, as in `{"accuracy": 0.9}`. Each name must match `[A-Za-z_][A-Za-z0-9_]*`,
+    and can be used in `spec.termination.targetMetric`."""
 
     metric_examples: Mapping[str, int] = field(default_factory=dict, kw_only=True)
-    """If a metric was computed on only some of the examples, give their number here, under the metric's name. That
-    number is then the metric's weight."""
+    """If a metric was computed on only some of the examples, map the metric's name to the number of those examples, as
+    in `{"dice": 40}`. The metric is then weighted by that number instead of `examples`."""
 
     sums: Mapping[str, Any] = field(default_factory=dict, kw_only=True)
     """The sums for metrics that are not means over examples, such as F1. Create them with `metisfl_learner.pooling`.
@@ -478,33 +511,36 @@ class Learner(ABC):
     """This is the base class of all learners. Subclass it directly, or use an adapter for your framework, such as
     `TorchLearner`.
 
-    An instance is created after the controller has sent the learner's parameters and its partition of the data. All
-    methods are called in the same thread, one after the other. If `train` or `evaluate` raises an exception other than
-    TaskCancelled, the task has no result. After three consecutive tasks that fail, the process ends with a message.
+    The learner process creates an instance of your class once the controller has sent the learner's settings
+    (`context.parameters`) and the index of its data partition (`context.partition`). All methods are called in the same
+    thread, one after the other. If `train` or `evaluate` raises an exception other than TaskCancelled, the current task
+    (one request from the controller to train or evaluate) fails. After three consecutive tasks have failed, the process
+    exits with an error message.
 
-    The constructor and `initial_weights` may take up to an hour.
+    The time limit for running your constructor and `initial_weights` is one hour.
 
     Framework adapters, the codecs that compress updates, and the SCAFFOLD algorithm keep state at the learner between
     rounds. The learner's state directory holds two checkpoints of this state: one from after the latest round, and one
-    from before that round. With protocol Asynchronous, it holds three checkpoints.
+    from before that round. With the Asynchronous protocol, the directory holds three checkpoints.
 
-    - If an update is late or lost, the learner still keeps the state that it reached while training that update. Two
-      parts of the state are exceptions, and change only if the controller accepts the update: SCAFFOLD's control
-      variate, and the weight changes that the TopK codec holds back for later rounds.
-    - If the federation is restored from an archive, a site that still has its state directory continues with a copy of
-      its state. SCAFFOLD's control variates, however, are reset to zero.
-    - If the federation is rolled back to a round that is older than both of the learner's checkpoints, the learner
-      restores two things from the older checkpoint: its personal tensors (those that stay at the site) and its local
-      baseline (a model for comparison, trained on the site's data alone). The learner resets all other state, and warns
-      with `LearnerStateAhead`.
+    - If a model update reaches the controller late or not at all, the learner still keeps the state that resulted from
+      that training, such as its optimiser's state. Two parts of the state are exceptions, and change only if the
+      controller accepts the update: SCAFFOLD's control variate, and the weight changes that TopK compression has left
+      out of earlier updates and will send later.
+    - If the federation is restored from an archive, a learner that still has its state directory continues with a copy
+      of the state that it saved there. SCAFFOLD's control variates, however, are reset to zero.
+    - If the federation is rolled back to a round before the learner's oldest checkpoint, the learner has no saved state
+      for that round. It then restores only two things from its oldest checkpoint: its personal tensors (those that stay
+      at the site) and its local baseline (a model for comparison, trained on the site's data alone). The learner resets
+      all other state, and warns with `LearnerStateAhead`.
     """
 
     framework: ClassVar[str] = "numpy"
     """The name of the learner's ML framework, which is used only for display."""
 
     supports: ClassVar[Collection[Capability]] = ()
-    """Optional features that `train` supports. The controller refuses a learner without a feature that `spec`
-    requires."""
+    """Optional features that `train` supports. The controller refuses the learner if the Federation's settings require
+    a feature that is not listed here."""
 
     train_examples: int
     """Number of training examples, at least 1. Set it in the constructor. Ignored for evaluators."""
@@ -517,17 +553,18 @@ class Learner(ABC):
     """Names of tensors that belong to the model but are not trained, such as running means."""
 
     ties: Mapping[str, str] = MappingProxyType({})
-    """For models with tied weights, this maps each additional name of a tensor to the tensor's first name. These
-    tensors are only sent once, if the releases of all learners support that. `train` and `evaluate` get both names."""
+    """For models with tied weights, this maps each additional name of a tensor to the tensor's first name, as in
+    `{"head.weight": "embedding.weight"}`. A tied tensor is sent only once, provided that all learners run a release
+    that supports ties. The `weights` passed to `train` and `evaluate` contain the tensor under each of its names."""
 
     input_names: Mapping[str, Any] = MappingProxyType({})
-    """What the positions of the model's inputs and outputs mean: lists of names in the model's order, such as
+    """The names of the model's inputs and outputs, listed in the order in which the model uses them, such as
     {"columns": ["age", "weight"], "classes": ["benign", "malignant"], "vocabulary": tokens}. The controller refuses a
     learner whose list differs from the federation's. The controller receives columns and classes as text, and other
     lists only as hashes. TorchLearner and LightningLearner declare the class names of a torchvision or Hugging Face
-    data set, unless some tensors are personal. TransformersLearner declares the model's labels and the tokenizer's
-    vocabulary. JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also declares a data set's
-    `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
+    data set, unless some tensors are personal (trained but never sent). TransformersLearner declares the model's labels
+    and the tokenizer's vocabulary. JaxLearner and KerasLearner declare the columns of data frames. KerasLearner also
+    declares a data set's `class_names` and the vocabularies of its layers. For SklearnLearner, see its description."""
 
     has_untrained_weights: bool = True
     """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only
@@ -538,28 +575,31 @@ class Learner(ABC):
 
     @abstractmethod
     def initial_weights(self) -> Weights:
-        """Return the model before training. This is called at least once, to find the names, shapes and dtypes of the
-        tensors. The first learner's weights become version 0 of the global model."""
+        """Return the model's weights before training. This method is called at least once, to find the names, shapes
+        and dtypes of the tensors. The weights that the first learner returns become the initial global model (version
+        0)."""
 
     def train_labels(self) -> Any:
-        """Return the class of each training example, or None if the examples have no classes. `metisfl partitions`
-        shows these classes. You do not have to implement this method."""
+        """Return the class of each training example, or None if the examples have no classes. The command
+        `metisfl partitions` uses the result to show which classes each learner has. You do not have to implement this
+        method."""
         return None
 
     def example_sets(self) -> tuple[Any, Any]:
         """Return the training examples and the held-out examples, each as a tuple of arrays, a data set, a DataLoader
         or None. You do not have to implement this method.
 
-        To detect a faulty split of the data, the training set and the held-out set are compared with each other, with
-        the sets from before a restart and, in a local run, with the sets of the other learners
-        (docs/learners/checks.md). Framework adapters such as `TorchLearner` return the data that you passed to them.
+        The result is used to detect a faulty split of the data, such as held-out examples that are also used for
+        training (docs/learners/checks.md). The training set and the held-out set are compared with each other, and with
+        the sets that the learner had before a restart. In a local run, they are also compared with the other learners'
+        sets. Framework adapters such as `TorchLearner` return the data that you passed to them.
         """
         return None, None
 
     def check_one_batch(self) -> None:  # noqa: B027 - there is nothing to check by default
-        """Raise an exception if the data cannot be used with the model. This method is called once, before the first
-        task, and must change nothing. By default, it does nothing. Framework adapters such as `TorchLearner` override
-        it to try the model on a few examples."""
+        """Raise an exception if the data cannot be used with the model. This method is called once, before any training
+        or evaluation, and must have no side effects. By default, it does nothing. Framework adapters such as
+        `TorchLearner` override it to try the model on a few examples."""
 
     def frozen_weights(self) -> Weights:
         """Return the tensors that never change, such as the pretrained base model in LoRA fine-tuning. They are sent
@@ -568,22 +608,25 @@ class Learner(ABC):
         return {}
 
     def load_frozen_weights(self, weights: Weights) -> None:
-        """Use the federation's frozen tensors from now on. This method is called only if they differ from the learner's
-        own frozen tensors. `weights` are read-only memory maps of a file: copy them."""
+        """Replace the model's frozen tensors (see `frozen_weights`) with `weights`, the frozen tensors that the
+        federation uses. This method is called only if the learner's own frozen tensors differ from `weights`. The
+        arrays in `weights` are read-only memory maps of a file, so copy them into your model."""
         raise NotImplementedError(f"{type(self).__name__} has frozen_weights() and no load_frozen_weights()")
 
     @abstractmethod
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         """Train the given model on this learner's data.
 
-        `weights` are read-only: copy what you change. Call `task.report` (or use `task.batches`) at least every few
-        seconds, so that a cancelled task ends early. You may keep references to `weights`, because later rounds do not
-        overwrite them, but even a small view keeps the whole model in memory.
+        The arrays in `weights` are read-only, so copy an array before you change it. Call `task.report` (or use
+        `task.batches`) at least every few seconds, so that a cancelled task ends early. You may keep references to
+        `weights`, because later rounds do not overwrite the arrays. However, even a reference to a small slice of one
+        array keeps the whole model in memory.
         """
 
     def train_without_copy(self, weights: Weights, task: TrainingTask) -> TrainingResult:
-        """Train as `train` does. To avoid one copy of the weights, override this method and return views of the model's
-        own memory. That is safe here, because the caller copies the result before it calls any other method."""
+        """A variant of `train` whose returned weights may share memory with your model. By default, it calls `train`.
+        Override it to avoid copying the trained weights yourself. Sharing memory is safe here, because the learner
+        process copies the result before it calls any other method of your class."""
         return self.train(weights, task)
 
     @abstractmethod
@@ -591,24 +634,25 @@ class Learner(ABC):
         """Evaluate the given model on this learner's held-out data. `weights` are read-only."""
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
-        """This method is called instead of `evaluate` if `train` gets the same model next. Override it to share work
-        between evaluation and training."""
+        """This method is called instead of `evaluate` when the learner is about to call `train` with the same
+        `weights`. By default, it calls `evaluate`. Override it to share work between evaluation and training."""
         return self.evaluate(weights)
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:
-        """This method is called instead of `evaluate` in a task without training. Override it to use the task's
-        deadline or cancellation."""
+        """This method is called instead of `evaluate` when the controller asks only for an evaluation. By default, it
+        calls `evaluate`. Override it if your evaluation needs to check `progress.deadline` or `progress.cancelled`."""
         return self.evaluate(weights)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         """Write a trained model to the empty `folder` in the format of its framework, for `metisfl model export`. You
-        do not have to implement this method. The federation's frozen tensors are already loaded when it is called. If
-        `merge` is true, merge fine-tuning adapters such as LoRA into their base model."""
+        do not have to implement this method. When it is called, the learner has already loaded the federation's frozen
+        tensors (see `frozen_weights`). If `merge` is true, merge fine-tuning adapters such as LoRA into their base
+        model."""
         raise NotImplementedError(f"{type(self).__name__} does not define export_model(weights, folder, *, merge)")
 
     def federation_ended(self, reason: str) -> None:  # noqa: B027 - there is nothing to do by default
-        """This method is called after the federation has ended, and before the process exits. `reason` begins with
-        Complete or Failed."""
+        """This method is called after the federation has ended, and before the process exits. The string `reason` says
+        why the federation ended, and begins with "Complete" or "Failed"."""
 
 
 class Reusable(ABC):
@@ -627,31 +671,35 @@ class Reusable(ABC):
 
     Each worker process of the simulation keeps one instance for each learner group. Before each task, the worker resets
     the instance and all that it refers to (attributes, parameters, buffers, gradients, hooks, generators) to the state
-    after the constructor, and calls `load_client`. The results are therefore the same as with a new instance for each
-    task. The worker has a copy of all tensors and writable arrays of the instance, and restores them for each task, so
-    do not keep a large data set in an attribute that the constructor sets.
+    that they had when the constructor returned, and calls `load_client`. The results are therefore the same as with a
+    new instance for each task. The worker has a copy of all tensors and writable arrays of the instance, and restores
+    them for each task, so do not keep a large data set in an attribute that the constructor sets.
 
     The simulation does not reset global variables and class attributes between clients. If their values differ between
-    learner groups, set them in `load_client`. Do not use the learner or its model as the key of a cache, because the
-    same two objects are reused for different clients.
+    learner groups, set them in `load_client`. Do not use `self` or your model object as a cache key: different clients
+    share these objects, and would get each other's cached values.
 
-    If the constructor or `training.seed` seeds the global random generators of Python, NumPy and PyTorch (CPU),
-    each call of `load_client` starts with the generators in the state that they had after the constructor. Otherwise,
-    their seed is derived from the client's partition of the data. Before `train` and `evaluate`, they are always seeded
-    again, even outside of simulations: see `LearnerContext.fixed_seeds`.
+    You can seed the global random generators of Python, NumPy and PyTorch (CPU) in your constructor, or with
+    `training.seed`. If you do, each call of `load_client` starts with the generators in the state that they had when
+    the constructor returned. If you do not, the generators get a seed that is derived from the client's
+    `context.partition`. Before `train` and `evaluate`, the generators are always seeded again, even outside of
+    simulations: see `LearnerContext.fixed_seeds`.
 
-    In these cases, the simulation creates an instance for each task, and warns with `LearnerNotKept`:
+    In the following cases, the simulation cannot reuse an instance. It creates a new instance for each task, and
+    reports the warning `LearnerNotKept`:
 
     - The constructor uses `learner_id`, `partition`, `state_dir` or `table` of its context.
     - Two newly created instances differ, for example because the constructor uses an unseeded random generator.
       Differences in weights that the global model overwrites do not count.
     - The instance refers to an object that cannot be reset, such as an open file, an iterator, a quantised tensor, or
       an object of a framework other than NumPy and PyTorch.
-    - The instance, or an object that it refers to, has a method with `functools.cache` or `lru_cache`.
-    - A task has made a change that cannot be undone, such as `resize` of an array.
+    - The instance, or an object that it refers to, has a method that is decorated with `functools.cache` or
+      `lru_cache`.
+    - A task has made a change that cannot be undone, such as resizing an array in place with `resize`.
     """
 
     @abstractmethod
     def load_client(self) -> None:
-        """Load everything that is specific to the client that `self.context` describes. With TorchLearner and
-        NumpyLearner, call `set_examples`. Other learners set `train_examples` and `test_examples`."""
+        """Load everything that is specific to the client that `self.context` describes. In a subclass of TorchLearner
+        or NumpyLearner, pass the client's data to `set_examples`. In any other learner, set the attributes
+        `train_examples` and `test_examples` to the client's numbers of examples."""

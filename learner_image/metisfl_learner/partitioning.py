@@ -2,9 +2,11 @@
 and uses its own partition.
 
 All functions return sorted indices into the data set. Random numbers come from `numpy.random.RandomState`, whose
-streams never change between versions of NumPy (NEP 19), so that learners with different versions agree.
+streams never change between versions of NumPy (NEP 19), so that learners with different NumPy versions compute the same
+partitions.
 
-The last few divisions are cached, so a process that creates thousands of learners divides the data once.
+The module caches its most recent results, so a process that simulates thousands of learners partitions the data set
+only once.
 """
 
 from __future__ import annotations
@@ -41,9 +43,9 @@ class Split:
 def held_out_split(labels: ArrayLike, fraction: float = 0.2, seed: int = 0) -> Split:
     """Hold out a stratified test set. Do this before partitioning, so that no learner trains on it.
 
-    `labels`: the class of each example. The test set has round(fraction × examples) examples. Each class has its
-    proportional share, rounded up or down (largest remainder method). Raises PartitionError if the training set or the
-    test set would be empty.
+    `labels` gives the class of each example. The test set has `round(fraction * len(labels))` examples. Each class
+    contributes to the test set in proportion to its size, with the counts rounded by the largest remainder method.
+    Raises PartitionError if the training set or the test set would be empty.
     """
     members = _members(_Values.of(labels, "labels"))
     total = sum(len(m) for m in members)
@@ -62,8 +64,9 @@ def iid(examples: int, index: int, count: int, seed: int = 0, weights: Sequence[
     """Shuffle a data set, divide it into `count` partitions, and return partition `index`. All learners' data have the
     same distribution.
 
-    Partitions have equal sizes, or sizes proportional to `weights`, one for each learner. Raises PartitionError if a
-    partition would be empty.
+    `examples` is the size of the data set. By default, the partitions have equal sizes. For unequal sizes, pass one
+    number for each partition as `weights`: with `weights=[2, 1]`, the first partition is twice as large as the second.
+    Raises PartitionError if a partition would be empty.
     """
     _check_partition(index, count, examples)
     shares = np.ones(count) if weights is None else np.asarray(weights, dtype=np.float64)
@@ -76,9 +79,10 @@ def by_quantity(examples: int, index: int, count: int, alpha: float, seed: int =
     """Shuffle a data set, divide it into `count` partitions with sizes drawn from Dirichlet(alpha), and return
     partition `index`. All learners' data have the same distribution, but some learners have much more data than others.
 
-    With a small `alpha`, sizes differ a lot; with a large one, they are nearly equal (quantity skew in Li et al. 2022,
-    arXiv 2102.02079). Every partition has at least `minimum` examples, which are taken from the largest partitions if
-    necessary. Raises PartitionError if there are fewer than count × minimum examples.
+    With a small `alpha`, the partitions' sizes differ a lot; with a large one, they are nearly equal (quantity skew in
+    Li et al. 2022, arXiv 2102.02079). Every partition has at least `minimum` examples: a partition that would be
+    smaller gets examples from the largest partitions. Raises PartitionError if there are fewer than count × minimum
+    examples.
     """
     _check_partition(index, count, examples)
     _check_skew(alpha, examples, count, minimum)
@@ -89,9 +93,10 @@ def by_column(column: ArrayLike, index: int, count: int) -> Indices:
     """Divide a data set into `count` partitions by a column, such as a site ID or a user ID, and return partition
     `index`. Examples with the same value belong to the same learner.
 
-    `column`: the value of each example. If there are as many values as learners, learner i gets value i in sorted
-    order. If there are more values, each learner gets several consecutive values. Raises PartitionError if there are
-    fewer distinct values than learners.
+    `column` has one value for each example. Its distinct values are sorted, and divided among the learners in that
+    order. For example, with the values "a", "b", "c" and "d" and `count=4`, learner 0 gets all examples with "a". With
+    `count=2`, it gets all examples with "a" or "b". Raises PartitionError if there are fewer distinct values than
+    learners.
     """
     members = _members(_Values.of(column, "column"))
     if len(members) < count:
@@ -105,10 +110,11 @@ def dirichlet(labels: ArrayLike, index: int, count: int, alpha: float, seed: int
     """Divide a data set into `count` partitions with skewed classes, and return partition `index`. Each class is
     divided in proportions drawn from Dirichlet(alpha).
 
-    With a small `alpha`, each learner has few classes, and sizes differ a lot. With a large `alpha`, the division
-    approaches IID (Hsu, Qi and Brown 2019, arXiv 1909.06335; Yurochkin et al. 2019, arXiv 1905.12022). The proportions
-    are drawn again until every partition has at least `minimum` examples. If that does not succeed, examples are taken
-    from the largest partitions. Raises PartitionError if there are fewer than count × minimum examples.
+    With a small `alpha`, each learner has few classes, and the partitions' sizes differ a lot. With a large `alpha`,
+    the division approaches IID (Hsu, Qi and Brown 2019, arXiv 1909.06335; Yurochkin et al. 2019, arXiv 1905.12022). The
+    proportions are drawn again until every partition has at least `minimum` examples. If repeated draws do not achieve
+    this, examples are moved from the largest partitions to those that are too small. Raises PartitionError if there are
+    fewer than count × minimum examples.
     """
     values = _Values.of(labels, "labels")
     _check_partition(index, count, values.array.size)

@@ -9,9 +9,10 @@ For example:
 
 When a framework adapter collects the sums for pooled metrics, it skips targets that the loss ignores or that have a
 negative class index. Class weights and sample weights do not affect these metrics, except that the Keras adapter leaves
-out targets with a weight of 0. The scikit-learn adapter does not support `perplexity`. `auc` is computed from a
-histogram of the scores, and scores in the same bin count as ties. So `auc` is inexact while a model gives all examples
-nearly the same score.
+out targets with a weight of 0. The scikit-learn adapter does not support the metric `perplexity`.
+
+The metric `auc` is computed from a histogram of the scores, and scores in the same bin count as ties. The reported
+`auc` is therefore inexact if a model gives all examples nearly the same score.
 
 Some adapters get the model's outputs from a function that you write, such as `predict`. If your classifier has a single
 output or is multi-label, that function should return boolean decisions, such as `logits > 0`. The metric `auc`,
@@ -19,8 +20,8 @@ however, needs a logit for each class. If the model has a single logit `z`, retu
 first, and `z` in the second.
 
 If the federation's metrics are differentially private and you write `evaluate` yourself, create a
-`PooledMetrics(["predictions"])` object. Add the predictions for the held-out examples to it without changing their
-order, and return its `sums` in the `Evaluation`.
+`PooledMetrics(["predictions"])` object. Pass your predictions to its `add_…` methods, in the order of the held-out
+examples. Then return the object's `sums` as `Evaluation.sums`.
 """
 
 from __future__ import annotations
@@ -41,16 +42,19 @@ _NAMES = [name for name in POOLED_METRICS if name != NOISY_COUNTS]
 
 
 def pooled_names(names: Iterable[str], *, private: bool) -> list[str]:
-    """Return the names of the metrics for which an adapter collects sums. Pass `LearnerContext.private_metrics` as
-    `private`. Raises ValueError for unknown names."""
+    """Return the list of metric names to pass to `PooledMetrics`. The result is `names` if `private` is false, and
+    `["predictions"]` if it is true. Pass `LearnerContext.private_metrics` as `private`. Raises ValueError if an entry
+    of `names` is not a pooled metric."""
     known = PooledMetrics(names).names
     return [PREDICTIONS] if private else known
 
 
 class PooledMetrics:
-    """Collects the sums of one evaluation. Call the `add_…` methods once with all examples, or once for each batch.
-    Each method ignores the metrics that it cannot compute. The class raises ValueError for unknown names, and for
-    arrays that do not fit."""
+    """Collects, during one evaluation, the sums from which the controller computes metrics over all sites. `names`
+    lists the metrics, such as `["f1", "auc"]`. Call the `add_…` methods once with all examples, or once for each batch.
+    Each method updates only the metrics that can be computed from its arguments: for example, `add_classes` updates
+    "f1" but not "auc". The constructor raises ValueError if `names` contains an unknown metric. The methods raise
+    ValueError for invalid arrays, such as targets and predictions of different shapes."""
 
     def __init__(self, names: Iterable[str]) -> None:
         self.names = [names] if isinstance(names, str) else list(names)
@@ -87,11 +91,11 @@ class PooledMetrics:
         return "rmse" in self.names or "r2" in self.names
 
     def add_classes(self, targets: Any, predicted: Any, classes: int) -> None:
-        """Add predicted classes, for precision, recall, f1 and confusion_matrix. `targets` and `predicted` are class
-        indices from 0 to `classes` - 1.
+        """Add predicted classes, for the metrics `precision`, `recall`, `f1` and `confusion_matrix`. `targets` and
+        `predicted` are class indices from 0 to `classes` - 1.
 
-        With two classes, the metrics are those of class 1. With more, they are unweighted means over the classes,
-        scikit-learn's `average="macro"`.
+        With two classes, precision, recall and F1 treat class 1 as the positive class. With more classes, each of these
+        metrics is an unweighted mean over the classes, as with scikit-learn's `average="macro"`.
         """
         targets, predicted = (_class_numbers(each.ravel(), classes) for each in _columns(targets, predicted))
         if self._predictions is not None:
@@ -107,8 +111,9 @@ class PooledMetrics:
         self._add(CONFUSION_MATRIX, lambda: np.bincount(targets * classes + predicted, minlength=classes**2))
 
     def add_decisions(self, targets: Any, predicted: Any) -> None:
-        """Add yes-or-no decisions (0 or 1), for the same metrics as `add_classes`. The arrays have the shape
-        (examples,), or (examples, labels) for a multi-label model. A multi-label model gets no confusion matrix."""
+        """Add yes-or-no decisions (0 or 1), for the same metrics as `add_classes`. `targets` and `predicted` both have
+        the shape (examples,), or (examples, labels) for a multi-label model. The metric `confusion_matrix` is not
+        available for a multi-label model."""
         if np.ndim(predicted) > 2:
             raise ValueError(f"decisions have shape {np.shape(predicted)}; reshape them to (examples, labels)")
         targets, predicted = (_class_numbers(each, 2) for each in _columns(targets, predicted))
@@ -119,29 +124,31 @@ class PooledMetrics:
             self._add(name, lambda: np.sum([targets & predicted, targets, predicted], axis=1))
 
     def add_logits(self, targets: Any, logits: Any) -> None:
-        """Add logits, for auc and calibration. `targets` are 0 or 1, and `logits` are the log-odds of class 1. The
-        arrays have the shape (examples,). With several labels, or one column for each class, they have the shape
-        (examples, columns), and the metric is the mean over the columns."""
+        """Add logits, for the metrics `auc` and `calibration`. `targets` are 0 or 1, and `logits` are the log-odds of
+        class 1. For a binary classifier, both arrays have the shape (examples,). For a multi-label or multi-class
+        model, both have the shape (examples, columns), with one column for each label or class, and each metric is the
+        mean over the columns."""
         self.add_scores(targets, logits)
         if CALIBRATION in self.names:
             with np.errstate(over="ignore"):
                 self.add_risks(targets, 1 / (1 + np.exp(-np.asarray(logits, np.float64))))
 
     def add_scores(self, targets: Any, scores: Any) -> None:
-        """Add scores that rank the examples but are not log-odds, such as margins. They count only for auc. The shapes
-        are the same as for `add_logits`."""
+        """Add scores that rank the examples but are not log-odds, such as the margins of an SVM. The scores are used
+        only for the metric `auc`. `targets` and `scores` have the same shapes as for `add_logits`."""
         if self._predictions is not None and (pair := np.hstack(_columns(targets, scores))).shape[1] == 2:
             self._predictions.scores.append(np.array([_class_numbers(pair[:, 0], 2), pair[:, 1]], np.float64))
         self._add_columns(AUC, roc.histograms_of, targets, scores)
 
     def add_risks(self, targets: Any, risks: Any) -> None:
-        """Add predicted probabilities as `add_probabilities` does, but use them only for calibration."""
+        """Add predicted probabilities for the metric `calibration`. `targets` are 0 or 1, and `risks` are the predicted
+        probabilities of class 1. Unlike `add_probabilities`, this method does not update `auc`."""
         self._add_columns(CALIBRATION, calibration.sums_of, targets, _probabilities(risks))
 
     def add_class_logits(self, targets: Any, logits: Any) -> None:
-        """Add the logits of a multi-class model, for auc and calibration of each class against the rest. `targets` are
-        class indices. `logits` are the outputs before softmax, with the shape (examples, classes). You can also pass
-        log-probabilities."""
+        """Add the logits of a multi-class model, for the metrics `auc` and `calibration`, which are computed
+        one-vs-rest for each class. `targets` are class indices. `logits` are the outputs before softmax, with the shape
+        (examples, classes). You can also pass log-probabilities."""
         if self.needs_scores:
             values = np.asarray(logits, np.float64)
             # With two classes, both have the same AUC.
@@ -161,9 +168,10 @@ class PooledMetrics:
             self.add_risks(targets, values)
 
     def add_survival(self, targets: Any, risks: Any) -> None:
-        """Add the predictions of a survival model, for c_index. `targets` has the shape (examples, 2). Its first column
-        is the time, and its second is 1 for an event or 0 if the example was censored. `risks` has one score for each
-        example, such as a log-hazard. A higher score means that an earlier event is expected."""
+        """Add the predictions of a survival model, for the metric `c_index` (the concordance index). `targets` has the
+        shape (examples, 2). Its first column is the time, and its second is 1 for an event or 0 if the example was
+        censored. `risks` has one score for each example, such as a log-hazard. A higher score means that an earlier
+        event is expected."""
         if not self.needs_survival:
             return
         targets, risks = np.asarray(targets, np.float64), np.asarray(risks, np.float64)
@@ -177,8 +185,8 @@ class PooledMetrics:
         self._survival.append(np.column_stack([targets, risks.ravel()]))
 
     def add_values(self, targets: Any, predicted: Any) -> None:
-        """Add the predictions of a regression, for rmse and r2. The arrays have the shape (examples,) or (examples,
-        outputs). The metrics are means over the outputs."""
+        """Add the predictions of a regression, for the metrics `rmse` and `r2`. `targets` and `predicted` both have the
+        shape (examples,) or (examples, outputs). With several outputs, each metric is averaged over the outputs."""
         targets, predicted = (each.astype(np.float64) for each in _columns(targets, predicted))
         with np.errstate(all="ignore"):
             count, errors = np.full(targets.shape[1], len(targets)), np.square(targets - predicted).sum(axis=0)

@@ -29,19 +29,21 @@ _ROUNDING = 0.02
 
 @dataclass
 class PrivateTraining:
-    """Describes the differentially private training steps of one task. Their cost has already been charged to the
-    privacy budget.
+    """Describes the differentially private training steps of one task. By the time your code gets this object, the
+    privacy cost of these steps has already been deducted from the privacy budget.
 
-    A *unit* is what the guarantee protects: an example or a person. A person's gradient is the mean over that person's
-    rows in the batch.
+    A *unit* is what differential privacy protects: either one example, or one person with all of that person's
+    examples. A person's gradient is the mean of the gradients of that person's examples in the batch.
 
     Your loop must do the following for each batch of `task.batches`, even an empty one. Compute the gradient of each
     unit separately, and clip it to an L2 norm of at most `clip_norm` over all parameters. Then sum the clipped
-    gradients, add `noise`, and divide by `expected_batch_size`. Given the gradients, `noisy_mean` does all of this for
-    you. The examples must not affect training in any other way.
+    gradients, add the result of `noise(shape)`, and divide by `expected_batch_size`. If you pass the per-example
+    gradients to `noisy_mean`, it does the clipping and all later steps for you. The examples must not affect training
+    in any other way.
 
-    If `is_shared` is true, each learner contributes only a part of the noise, and the task has only one batch. Pass
-    that batch's `clipped_sum` to `submit`, and return the weights unchanged.
+    If `is_shared` is true, each learner contributes only a part of the noise, and the task has only one batch. In that
+    case, take no optimiser step: compute `clipped_sum` for the batch, pass the sum for each tensor to `submit`, and
+    return the received weights unchanged from `train`.
     """
 
     examples: int
@@ -85,21 +87,24 @@ class PrivateTraining:
         return self.shared is not None
 
     def submit(self, sums: Mapping[str, ArrayLike], penalty: Mapping[str, ArrayLike] | None = None) -> None:
-        """Hand over the sum of the batch's clipped gradients, divided by `clip_norm` and without noise. Call this
-        method if each learner contributes only a part of the noise, that is, if `is_shared` is true.
+        """Submit the gradients of the task's only batch. Pass the sum of the clipped gradients, divided by `clip_norm`,
+        and do not add noise to it. Call this method if each learner contributes only a part of the noise, that is, if
+        `is_shared` is true.
 
         `sums` has an array for each trainable floating-point tensor, with the shape of that tensor. If a tensor has
-        several names (tied weights), use only its first name. `penalty` has arrays to add to some of these sums; like
-        the sums, they must be divided by `clip_norm`. `penalty` is for terms such as weight decay, and must not depend
-        on the examples.
+        several names (tied weights), use only its first name. `penalty` is for gradient terms such as weight decay, and
+        must not depend on the examples. It maps tensor names to arrays, each of which is added to the array of the same
+        name in `sums`. Divide the arrays in `penalty` by `clip_norm`, too.
         """
         if self.shared is None or self.submitted is not None:
             raise ValueError("task.privacy.submit() is called once in a task, and only if task.privacy.is_shared")
         self.submitted, self.penalty = sums, penalty or {}
 
     def batches(self, examples: int) -> Iterator[NDArray[np.int64]]:
-        """Yield the row indices of each batch. A batch is a secret Poisson sample of the units (examples or persons).
-        Raises ValueError if the batches have not been charged to the privacy budget."""
+        """Yield the row indices of each batch. Each unit (example or person) is included in a batch independently with
+        probability `sampling_rate` (Poisson sampling), using secret random numbers. Raises ValueError if `examples` is
+        not the total number of training examples, or if you iterate over a task's batches a second time, because the
+        privacy budget does not cover such batches."""
         if examples != (self.examples if self.persons is None else self.persons.rows):
             count = f" {self.examples}" if self.persons is None else ""
             raise ValueError(f"with differential privacy, batches are drawn from all{count} train_examples")
@@ -113,9 +118,9 @@ class PrivateTraining:
             yield rows
 
     def sizes(self, rows: int) -> NDArray[np.int64]:
-        """Return the number of rows that each unit (example or person) has in the latest batch. The rows of a unit are
-        consecutive in the batch. Pass the batch's length as `rows`. Raises ValueError if the unit is Person and `rows`
-        differs from that length."""
+        """Return the number of rows of each unit (example or person) in the batch that `batches` yielded last. The rows
+        of a unit are consecutive, so `[2, 1]` means that the first two rows belong to one person, and the third to
+        another. `rows` must be `len(batch)`. If the units are persons, any other value raises ValueError."""
         if self.persons is None:
             return np.ones(rows, np.int64)
         if rows != self._sizes.sum():
@@ -124,8 +129,8 @@ class PrivateTraining:
         return self._sizes
 
     def units(self, batch: NDArray[np.int64]) -> list[NDArray[np.int64]]:
-        """Split the latest batch into the rows of each unit (example or person). Raises ValueError if the unit is
-        Person, and `batch` has a different number of rows than the latest batch."""
+        """Split `batch` into one array of row indices for each unit (example or person). `batch` must be the batch that
+        `batches` yielded last. If the units are persons, a batch of a different length raises ValueError."""
         return np.split(batch, np.cumsum(self.sizes(len(batch))))[:-1]
 
     def noise(self, shape: Shape) -> NDArray[np.float64]:
@@ -136,20 +141,21 @@ class PrivateTraining:
         return noise
 
     def noise_words(self, count: int) -> Iterator[NDArray[np.int64]]:
-        """Yield secure random bits for `count` noise values, in blocks. Adapters call this instead of `noise`, and use
-        `gaussian` to turn the bits into noise on the model's device. They cannot use the device's own random generator,
-        because it is not cryptographically secure."""
+        """Yield secure random bits for `count` noise values, in blocks. Framework adapters call this method instead of
+        `noise`, and use the internal function `gaussian` to turn the bits into noise on the model's device. They cannot
+        use the device's own random generator, because it is not cryptographically secure."""
         self._require_own_noise()
         for words in PrivateRng().normal_words(count, DEVICE_BLOCK):
             self._noise_drawn += words.shape[1]
             yield words
 
     def noisy_mean(self, gradients: ArrayLike) -> NDArray[np.float64]:
-        """Return the clipped and noisy mean gradient for one step. `gradients` has the gradient of each row of the
-        batch, in the batch's order. Its shape is (rows, …), and the result has the shape (…).
+        """Return the clipped and noisy mean gradient for one step. `gradients[i]` is the gradient of example i of the
+        batch. The result has the shape of one such gradient: if `gradients` has the shape (32, 1000), the result has
+        the shape (1000,).
 
-        Each row of `gradients` must cover all parameters of the model. If the gradient of an example or person has a
-        value that is not finite, that whole gradient counts as zero.
+        Each row of `gradients` must contain the gradient with respect to all parameters of the model. If the gradient
+        of an example or person has a value that is not finite, that whole gradient counts as zero.
         """
         return self.with_noise(self.clip_norm * self.clipped_sum(gradients))
 
@@ -164,12 +170,14 @@ class PrivateTraining:
         return self._clipped_sum(rows).reshape(values.shape[1:])
 
     def noisy_mean_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """This method works like `noisy_mean`, but takes one flattened gradient of length `parameters` for each example
-        or person that `units(batch)` returns. It holds only some of these gradients in memory at a time."""
+        """This method works like `noisy_mean`, but needs less memory, because it reads `gradients` in parts.
+        `gradients` must yield one flattened gradient for each example or person in `units(batch)`. `parameters` is the
+        length of each gradient, that is, the number of model parameters."""
         return self.with_noise(self.clip_norm * self.clipped_sum_of_units(gradients, parameters))
 
     def clipped_sum_of_units(self, gradients: Iterable[ArrayLike], parameters: int) -> NDArray[np.float64]:
-        """This method works like `clipped_sum`, but takes the arguments of `noisy_mean_of_units`."""
+        """This method works like `clipped_sum`, but `gradients` yields one flattened gradient of length `parameters`
+        for each example or person, as for `noisy_mean_of_units`."""
         total, remaining = np.zeros(parameters), iter(gradients)
         for first in remaining:
             part = [first, *islice(remaining, _PART_VALUES // max(1, parameters))]
@@ -177,8 +185,8 @@ class PrivateTraining:
         return total
 
     def with_noise(self, total: NDArray[np.float64]) -> NDArray[np.float64]:
-        """Return the noisy mean gradient for one step. `total` is the sum of the clipped gradients of the batch's
-        examples or persons."""
+        """Add noise to `total` and divide by `expected_batch_size`, which gives the noisy mean gradient for one step.
+        `total` is the sum of the clipped gradients of the batch's examples or persons."""
         return (total + self.noise(total.shape)) / self.expected_batch_size
 
     def _require_own_noise(self) -> None:
@@ -199,25 +207,26 @@ class PrivateTraining:
         return total
 
     def was_followed(self, parameters: int) -> bool:
-        """Return whether the training loop drew all batches, and drew a noise value for each model parameter in each
-        step. `parameters` is the number of these parameters. This check detects loops that ignore differential privacy.
-        It cannot show that a loop is right."""
+        """Return whether the training loop iterated over all batches, and drew a noise value for each model parameter
+        in each step. `parameters` is the number of model parameters. This check detects loops that ignore differential
+        privacy. Passing the check does not prove that a loop implements differential privacy correctly."""
         has_noise = self.submitted is not None if self.is_shared else self._noise_drawn >= self.steps * parameters
         return self._batches_drawn == self.steps and has_noise
 
     @property
     def clipped_once(self) -> bool:
-        """False if more gradients were clipped than units were drawn. This detects training loops that clip each tensor
-        separately instead of the whole gradient."""
+        """False if the training loop clipped more gradients than there were units (examples or persons) in its batches.
+        This detects training loops that clip each tensor separately instead of the whole gradient."""
         return self._units_clipped <= self._units_drawn
 
     def could_be_clipped(self, norm: float) -> bool:
-        """Return whether `norm` is a possible L2 norm for the sum of the clipped gradients, divided by `clip_norm`.
-        This check detects many training loops that omit the clipping or the division."""
+        """Return whether a sum of gradients with the L2 norm `norm` could have been clipped correctly. A gradient that
+        is clipped and then divided by `clip_norm` has a norm of at most 1, so the norm of the sum cannot exceed the
+        number of gradients. This check detects many training loops that omit the clipping or the division."""
         return norm <= self._units_drawn * (1 + _ROUNDING)
 
     @property
     def knew_persons(self) -> bool:
-        """False if the unit is Person, and a batch was not divided into persons. This detects training loops that clip
-        the gradient of each row instead of each person."""
+        """False if the unit is Person, and the training loop did not group the rows of every batch by person. This
+        detects training loops that clip the gradient of each row instead of each person."""
         return self.persons is None or self._batches_divided >= set(range(1, self.steps + 1))

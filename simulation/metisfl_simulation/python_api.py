@@ -28,7 +28,7 @@ from metisfl_simulation.summary import Summary
 
 @dataclass(frozen=True, repr=False)
 class SimulationResult(RunResult):
-    """The result of a simulation. It has all attributes of `RunResult`, and adds the simulation's own counts."""
+    """The result of a simulation. It has all attributes of `RunResult`, and adds the attribute `simulation`."""
 
     simulation: Summary = field(kw_only=True)
     """The simulation's counts of tasks, simulated time and bytes. This object has the content of `simulation.json`,
@@ -50,14 +50,17 @@ def simulate(
 ) -> SimulationResult:
     """Simulate a federation and wait for its end.
 
-    `population` is a population file, or the content of such a file as a dictionary. `workers` and `ray` correspond to
-    the options of the same names in `metisfl simulate`. With `training=False`, the result has neither metrics nor a
-    model. The other arguments, and the errors, are those of `metisfl.run`.
+    `population` is the path of a population file, which describes the simulated clients (see below), or the content of
+    such a file as a dictionary. `workers` and `ray` correspond to the options `--workers` and `--ray` of
+    `metisfl simulate`. With `training=False`, the clients do not train, and the result has neither metrics nor a model.
+    For the other arguments and the exceptions, see `metisfl.run`.
 
     When a simulation is resumed, all clients connect again, so later rounds may have different participants than in an
-    uninterrupted run. A `FlowerLearner` must set `train_examples`, because the simulation computes the client's
-    training time from that number. With `training.steps` or protocol SemiSynchronous, a Flower client trains one epoch
-    in each task.
+    uninterrupted run.
+
+    To simulate a `FlowerLearner`, set its attribute `train_examples`, from which the simulation computes the client's
+    training time. If the federation asks for a number of steps instead of epochs (with `training.steps` or the
+    SemiSynchronous protocol), a simulated Flower client ignores that number and trains for one epoch.
 
     A population file describes the simulated clients. It has these fields, with their defaults in parentheses:
 
@@ -70,18 +73,20 @@ def simulate(
 
     Each entry of `groups` has these fields:
 
-    - `name`: a learner group of the Federation.
-    - `clients` (the group's size): the number of clients in the group. It replaces `replicas`, and so sets the number
-      of data partitions. All groups together can have at most 10,000,000 clients.
+    - `name`: the name of a learner group of the Federation.
+    - `clients` (the group's size): the number of clients in the group. This number replaces the group's `replicas` in
+      the Federation, and each client gets its own partition of the data. All groups together can have at most
+      10,000,000 clients.
     - `batchSeconds` (0.001): the simulated time, in seconds, that a client needs to train on one batch.
     - `bytesPerSecond` (unlimited): the speed of the network link, in both directions.
-    - `availablePercent` (100): the part of each day in which a client can connect. This period begins at a random hour.
-    - `lostPercent` (0): the probability that a client disappears during a training task.
-    - `examples` (as many as the first learner has): the number of training examples of each client. This field applies
-      only to simulations without training.
-    - `trace`: a CSV file beside the population file, with one row for each client. It needs the columns `batchSeconds`
-      and `bytesPerSecond`, and can have `lostPercent`, `availablePercent`, `availableFromHour` and `examples`. A column
-      `client` is ignored.
+    - `availablePercent` (100): the percentage of each day during which a client can connect. This period begins at a
+      random hour.
+    - `lostPercent` (0): the probability, in percent, that a client disappears during a training task.
+    - `examples` (the `train_examples` of the first learner that the simulation creates): the number of training
+      examples of each client. This field applies only with `training=False`.
+    - `trace`: the name of a CSV file in the population file's folder. Each row gives the values for one client. The
+      file needs the columns `batchSeconds` and `bytesPerSecond`, and can have `lostPercent`, `availablePercent`,
+      `availableFromHour` and `examples`. If the file has a column named `client`, that column is ignored.
 
     `batchSeconds`, `bytesPerSecond` and `examples` can each be a number, or a log-normal distribution such as `{median:
     2, sigma: 1}`, from which each client draws its own value once.
@@ -90,12 +95,13 @@ def simulate(
     client can connect.
 
     If the federation uses secure aggregation with masks, the simulation enforces `minContributors`, the minimum number
-    of updates in a sum. If the federation also compresses updates with a codec, the simulation assumes an upload size
-    of 16 bits per parameter. Unlike in a real run, updates are neither rounded nor limited to `clippingRange`.
+    of updates in a sum. If the federation combines masks with compression of the updates, the simulation counts 16 bits
+    per parameter for each upload. Real learners round the values of an update and clip them to `clippingRange` before
+    masking them; simulated clients skip both steps.
 
-    With shared noise, each client adds a part of the noise for differential privacy. If a simulation has to repeat such
-    a round, only the clients that are asked to train again spend more of their privacy budget. In a real run, all
-    participants of the round spend more.
+    With shared noise, each client adds a part of the noise for differential privacy. If a round with shared noise has
+    to be repeated, a real run charges the repetition to the privacy budget of every participant of the round. A
+    simulation charges only the clients that are asked to train again.
     """
     if problem := lacking("local", *LOCAL, "cloudpickle") or (ray is not None and lacking("ray", "ray")):
         raise RunError(f"metisfl.simulate() {problem}")

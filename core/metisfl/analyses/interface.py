@@ -31,9 +31,9 @@ class Question(Mapping[str, NDArray[Any]]):
     """A question is the set of named numeric arrays that the controller sends to the sites in one step of an analysis,
     such as `Question(beta=np.zeros(3), step=1)`.
 
-    A question holds the whole state of an analysis, because a restarted controller continues from the question alone.
-    All sites see the question, so it must not contain small counts, which could identify persons. The arrays are
-    read-only copies that keep their type.
+    A question must hold the whole state of an analysis, because a restarted controller continues from the question
+    alone. All sites see the question, so it must not contain small counts, which could identify persons. The
+    constructor stores a read-only copy of each array that you pass, with the same dtype.
     """
 
     def __init__(self, /, **arrays: ArrayLike) -> None:
@@ -57,8 +57,9 @@ class Question(Mapping[str, NDArray[Any]]):
         return Question(**{**self._arrays, **arrays})
 
     def checked(self, name: str, shape: tuple[int, ...], low: float = -1e100, high: float = 1e100) -> NDArray[Any]:
-        """Return the array `name` after validating it, so that a site need not trust the controller. Raises
-        AnalysisError unless it has this shape, and all values are from `low` to `high`."""
+        """Validate the question's array `name` and return it. Use this method at a site to check what the controller
+        has sent. Raises AnalysisError if the array's shape differs from `shape`, or if a value is not between `low` and
+        `high`."""
         array = self._arrays.get(name)
         if (
             array is None
@@ -80,7 +81,8 @@ class Rows:
     """A mask of shape (len(rows),) that marks the held-out rows, on which a predictor must not be trained."""
 
     persons: NDArray[Any] | None = None
-    """An array of shape (len(rows),) that identifies the person of each row, if the table has `person`."""
+    """An array of shape (len(rows),) that identifies the person of each row, if `spec.table.person` names a column of
+    person IDs."""
 
     cache: dict[str, Any] = field(default_factory=dict, repr=False)
     """Use this dictionary for values that would be expensive to compute again in each step of an analysis. It is empty
@@ -90,10 +92,11 @@ class Rows:
     """The number of rows that `table.analysedRows: Complete` has removed because they lack a value."""
 
     incomplete_persons: int = field(default=0, kw_only=True)
-    """The number of persons to whom the removed rows belong, if the table has `person`."""
+    """The number of persons to whom the removed rows belong, if `spec.table.person` names a column of person IDs."""
 
     weights: NDArray[np.float64] | None = field(default=None, kw_only=True)
-    """The weight of each row that the analysis uses. It is set in a built-in analysis with `weights`."""
+    """The weight of each row that the analysis uses. It is set only for a built-in analysis whose entry in
+    `spec.analyses` has `weights`."""
 
     def __getitem__(self, name: str) -> NDArray[np.float64]:
         return self.columns[name]
@@ -102,7 +105,8 @@ class Rows:
         return len(self.held_out)
 
     def complete(self, *names: str) -> NDArray[np.bool_]:
-        """Return a boolean mask of shape (len(rows),) that marks the rows with a value in each of these columns."""
+        """Return a boolean mask of shape (len(rows),) that is True for each row that has no missing value in the
+        columns `names`, as in `rows.complete("age", "weight")`."""
         missing = np.zeros(len(self), np.bool_)
         for name in names:
             missing |= np.isnan(self[name])
@@ -110,31 +114,31 @@ class Rows:
 
     @classmethod
     def empty(cls, names: list[str]) -> Rows:
-        """Return a `Rows` object that has the named columns and no rows. The controller, which has no data, uses it to
-        find the shapes of the arrays in a site's answer."""
+        """Return a `Rows` object that has the columns `names` and no rows. The controller, which has no data, passes
+        this object to `Analysis.contribute` to find the shapes of the arrays in a site's answer."""
         return cls({name: np.zeros(0) for name in names}, np.zeros(0, np.bool_))
 
 
 class Analysis(ABC):
-    """Subclass this class to write an analysis. The controller calls `first` and `step`, and each site calls
-    `contribute`.
+    """Subclass this class to write an analysis, which computes statistics over the tables of all sites. The controller
+    calls `first` and `step`, and each site calls `contribute`.
 
-    The controller and each site create their own instance, and create a new one after a restart. Attributes are then
-    lost, so keep all state in the `Question` that `first` or `step` returns.
+    The controller and each site have their own instance of your class. A restarted process creates a new instance and
+    loses any attributes that you have set, so keep all state in the `Question` that `first` or `step` returns.
     """
 
     def __init__(self, spec: AnalysisSpec, table: TableSpec, masked: bool) -> None:
         self.spec = spec
-        """The entry of `spec.analyses`."""
+        """The entry of `spec.analyses` that configures this analysis."""
 
         self.table = table
         """`spec.table`, with the declared columns and `min_count`."""
 
         self.masked = masked
-        """Whether masks hide each site's answer, so that the controller sees only totals."""
+        """Whether secure aggregation with masks hides each site's answer, so that the controller sees only totals."""
 
         self.parameters: Mapping[str, str] = spec.parameters or {}
-        """The entry's `parameters`."""
+        """The `parameters` of this analysis in `spec.analyses`."""
 
         self.columns = spec.reads(table)
         """The names of the columns that `contribute` gets."""
@@ -147,11 +151,12 @@ class Analysis(ABC):
     def contribute(self, rows: Rows, question: Question) -> Mapping[str, ArrayLike]:
         """Return a site's answer to a question: the arrays that are added up over all sites.
 
-        The names, shapes and types of the arrays may depend on the question, but not on the rows. A site may have no
-        rows at all. Integers are treated as counts: each count, and its total over all sites, must be at least 0 and
-        below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude. They are represented as whole multiples of 2⁻¹⁸⁰,
-        so that adding them causes no rounding error. An answer can hold a million counts, and one float takes as much
-        room as 20 counts. Raise AnalysisError if the question or the rows are not valid.
+        The names, shapes and types of the returned arrays may depend on `question`, but not on `rows`, which may be
+        empty. Integer values are treated as counts: each count, and its total over all sites, must be at least 0 and
+        below 2³⁰. Floats must be finite and below 10⁶⁰ in magnitude. Floats are represented as whole multiples of
+        2⁻¹⁸⁰, so that adding them causes no rounding error. The size of an answer is limited to a million integers.
+        Each float counts as 20 integers towards this limit. Raise AnalysisError if the question or the rows are not
+        valid.
         """
 
     @abstractmethod
@@ -160,15 +165,16 @@ class Analysis(ABC):
         answers to `question`."""
 
     def used(self, rows: Rows) -> NDArray[np.bool_]:
-        """Return a boolean mask of shape (len(rows),) that marks the rows that `contribute` uses to compute the site's
-        answer. A site's policy may require a minimum number of such rows."""
+        """Return a boolean array of shape (len(rows),) that is True for each row that `contribute` uses to compute the
+        site's answer. A site's policy may require a minimum number of such rows."""
         return np.ones(len(rows), np.bool_)
 
     def check(self, rows: Rows, min_count: int) -> None:
         """Raise AnalysisError if the site must not answer. A site calls this once, before its first answer.
 
-        By default, the site refuses if the rows that it would use belong to at least one person, but to fewer than
-        `min_count` persons. This check is skipped if secure aggregation with masks hides the site's answer.
+        The default implementation counts the persons whose rows the analysis would use, and raises the error if that
+        number is between 1 and `min_count` - 1. This check is skipped if secure aggregation with masks hides the site's
+        answer.
         """
         used = self.used(rows)
         count = int(used.sum()) if rows.persons is None else len(np.unique(rows.persons[used]))

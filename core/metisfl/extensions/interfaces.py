@@ -21,8 +21,8 @@ class Update:
 
     learner: str
     change: Weights
-    """The trained model minus the current one, with the names, shapes and dtypes of `model`. The arrays are read-only,
-    and are decoded at each access."""
+    """The learner's trained model minus the current global model. The tensors have the same names, shapes and dtypes as
+    in the argument `model` of `Aggregation.aggregate`. The arrays are read-only, and are decoded at each access."""
 
     weight: float = 1.0
     """The weight of this update according to `spec.aggregation.weighting`. It is above 0. The weights of a round do not
@@ -44,24 +44,24 @@ class Candidate:
 
     learner: str
     examples: int = 0
-    """Size of its training data."""
+    """The number of the learner's training examples."""
 
     last_round: int = 0
-    """The last round in which it took part; 0 if there is none."""
+    """The last round in which the learner took part; 0 if there is none."""
 
     rounds: int = 0
-    """Number of rounds in which it took part."""
+    """Number of rounds in which the learner took part."""
 
     metrics: Mapping[str, float] = field(default_factory=dict)
-    """The last value that it reported for each metric, from training or evaluation. A restarted controller knows only
-    the training metrics."""
+    """The last value that the learner reported for each metric, from training or evaluation. A restarted controller
+    knows only the training metrics."""
 
     seconds: float | None = None
-    """Duration of its last training; None if it has not delivered an update yet."""
+    """The duration of the learner's last training task, or None if the learner has not delivered an update yet."""
 
     @property
     def group(self) -> str:
-        """The learner group, from `<group>-<ordinal>`."""
+        """The name of the learner's group, such as "hospital" for the learner "hospital-0"."""
         return self.learner.rpartition("-")[0]
 
 
@@ -82,9 +82,10 @@ class Aggregation(Extension, ABC):
     """Subclass this class to write an aggregation rule for `spec.aggregation.rule: Custom`.
 
     `self.parameters` holds the values of `spec.aggregation.custom.parameters` as strings, and `self.round` is the
-    number of the round. `self.random` is a NumPy generator that depends only on `custom.seed` and the round. Arrays
-    that your code creates do not count towards the controller's `memoryBudget`, so leave room for them in the memory
-    limit of its pod. An exception in your code ends the federation with the reason `AggregationFailed`.
+    number of the round. `self.random` is a NumPy random generator whose seed depends only on
+    `spec.aggregation.custom.seed` and the round number. Arrays that your code creates do not count towards the
+    controller's `memoryBudget`, so leave room for them in the memory limit of its pod. An exception in your code ends
+    the federation with the reason `AggregationFailed`.
     """
 
     def __init__(self, parameters: Mapping[str, str] | None = None, round: int = 1, seed: int = 0) -> None:
@@ -95,11 +96,13 @@ class Aggregation(Extension, ABC):
 
     @abstractmethod
     def aggregate(self, model: Weights, updates: Sequence[Update]) -> Weights:
-        """Return the next global model. It must have the names and shapes of `model`, and only finite values.
+        """Return the next global model. Its tensors must have the same names and shapes as the tensors in `model`, and
+        all values must be finite.
 
-        `model` has the trainable floating-point tensors that the learners received. They are read-only. Their dtype is
-        float32, or float64 where the model uses float64. Tensors that are not trainable or not floating-point are not
-        passed to your rule; the controller computes their weighted mean itself. `updates` is sorted by learner name.
+        `model` contains the trainable floating-point tensors of the global model that the learners received. They are
+        read-only. Their dtype is float32, or float64 where the model uses float64. Tensors that are not trainable or
+        not floating-point are not passed to your rule; the controller computes their weighted mean itself. `updates` is
+        sorted by learner name.
         """
 
 
@@ -115,7 +118,8 @@ class Selection(Extension, ABC):
         """Return exactly `count` of the candidates, without duplicates. `candidates` is sorted by name, and has at
         least `count` entries.
 
-        `count` is `spec.selection.custom.learners` plus the protocol's `overSelect` (the number of spare learners), but
-        never more than the number of candidates. If selected learners have to be replaced during a round, the method is
-        called again with the learners that are not in the round.
+        `count` is the sum of two settings: `spec.selection.custom.learners`, and the protocol's `overSelect` (the
+        number of spare learners in a round). If there are fewer candidates than that sum, `count` is the number of
+        candidates. If selected learners have to be replaced during a round, `select` is called again, and `candidates`
+        then contains only learners that are not yet in the round.
         """

@@ -46,9 +46,9 @@ def run(
     """Run a federation on this machine and wait for its end.
 
     `federation` is a Federation file, or the content of such a file as a dictionary. `learner` is a subclass of
-    metisfl_learner.Learner, which may be defined in a notebook or script; it takes the place of the federation's
-    entrypoint. `overrides` changes fields of `spec`, as in `{"termination.maxRounds": 3}`. The remaining arguments
-    correspond to the options of `metisfl run`.
+    metisfl_learner.Learner, which may be defined in a notebook or script; it is used instead of the class that
+    `spec.learner.entrypoint` names. `overrides` changes fields of `spec`, as in `{"termination.maxRounds": 3}`. The
+    remaining arguments correspond to the options of `metisfl run`.
 
     Raises RunError when the federation cannot be run or fails. Ctrl-C, or a notebook's stop button, ends all processes
     and raises KeyboardInterrupt; a later call with the same `output` and `resume=True` continues the run.

@@ -107,8 +107,8 @@ class SubmittedFederation:
         model stays encrypted.
 
         Raises RunError if the federation fails, and TimeoutError after `timeout` seconds. Neither a timeout nor Ctrl-C
-        stops the federation. The method warns if the federation was already complete when you submitted it and has not
-        run since, because you then get the earlier result.
+        stops the federation. If you submitted a federation that was already complete, and it has not run again since,
+        `wait` returns the result of the earlier run with a warning.
         """
         with as_run_error():
             model_key = None if key is None else ModelKey.read(Path(key))
@@ -143,7 +143,7 @@ class SubmittedFederation:
             federations.suspend(self._cluster, self.name, True)
 
     def resume(self) -> None:
-        """Continue after `suspend`, at the same round."""
+        """Continue a suspended federation from the round at which `suspend` stopped it."""
         with as_run_error():
             federations.suspend(self._cluster, self.name, False)
 

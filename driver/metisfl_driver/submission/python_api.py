@@ -26,15 +26,16 @@ def submit(
     queue: str | None = None,
     progress: bool = True,
 ) -> SubmittedFederation:
-    """Start a federation in a cluster, or change it if it exists, and return without waiting.
+    """Start a federation in a cluster, or update it if it already exists, and return without waiting.
 
     `project` is a Federation file, or a folder with federation.yaml. `overrides` changes fields of `spec`, as in
-    `{"termination.maxRounds": 3}`. With `progress`, the files that are sent are printed. The remaining arguments
-    correspond to the options of `metisfl submit`.
+    `{"termination.maxRounds": 3}`. If `progress` is true, the function lists the files that it sends to the cluster.
+    The remaining arguments correspond to the options of `metisfl submit`.
 
-    The packages of requirements.txt are pinned to the versions on this machine. A dependency that is already in the
-    image keeps its version if the requirements allow it. A dependency that is needed on the pods' platform, but not on
-    this machine, is not pinned.
+    The packages in the project's requirements.txt are pinned to the versions that are installed on this machine. If
+    those packages depend on a package that the learner's container image already contains, the image's version is kept,
+    provided that it satisfies the requirements. A dependency is not pinned if it is needed only on the pods' platform,
+    and not on this machine.
 
     Raises RunError if the project cannot be submitted.
     """

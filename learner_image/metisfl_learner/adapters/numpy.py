@@ -32,17 +32,19 @@ Examples = tuple[Array, Array]
 
 class NumpyLearner(Learner):
     """A learner for NumPy models. Pass the initial weights and the data, and define `gradient` and `measure`. The class
-    provides the training loop, including FedProx's term and SCAFFOLD's correction. With differential privacy,
-    `gradient` is called for each example or person.
+    provides the training loop, and supports the FedProx and SCAFFOLD algorithms. With differential privacy, `gradient`
+    is called for each example or person.
 
-    `train` and `test` are (inputs, targets); `test` may have length 0.
+    `train` and `test` are the training and held-out data, each a pair of arrays `(inputs, targets)`. The arrays in
+    `test` may be empty.
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. To use
-    them, also pass a function `predict(weights, inputs)` that returns regression values, boolean decisions, or a logit
-    for each class.
+    `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as `["f1"]`
+    or `["rmse"]`. To use them, also pass a function `predict(weights, inputs)` that returns regression values, boolean
+    decisions, or a logit for each class.
 
-    With differential privacy, `gradient` gets read-only weights, and the learner is refused if the gradient of a batch
-    is not the mean of its examples' gradients.
+    With differential privacy, the `weights` passed to `gradient` are read-only. Differential privacy also requires that
+    the gradient of a batch equals the mean of the gradients of its individual examples. If your `gradient` does not
+    have this property, the learner refuses to train.
 
     Raises ValueError when inputs and targets differ in length or there is nothing to train on.
     """
@@ -79,7 +81,8 @@ class NumpyLearner(Learner):
             raise TypeError("train and test must both be (inputs, targets), unless a Reusable learner gives neither")
 
     def set_examples(self, train: Examples, test: Examples) -> None:
-        """Set the client's data. Call this in `Reusable.load_client`, instead of passing data to the constructor."""
+        """Set the training and held-out data of the current client. Call this in `Reusable.load_client`, instead of
+        passing data to the constructor."""
         self._train = train
         self._test = test
         self.train_examples = _length("train", train)

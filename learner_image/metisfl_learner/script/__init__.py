@@ -1,11 +1,12 @@
 """This module runs an existing training script in a federation (docs/learners/scripts.md).
 
-The functions `rounds`, `federate` and `context` run in the script's process, and open no network connection.
-`learner.ScriptLearner` runs in the learner's process and starts the script. The script and the learner communicate only
-through a shared folder (see the module `exchange`).
+The script and the learner are separate processes. The learner process (the class `ScriptLearner`) starts the script and
+connects to the controller. The script calls the functions `rounds`, `federate` and `context`, which open no network
+connection. The script and the learner communicate only through a shared folder (see the module `exchange`).
 
 The folder through which the script and the learner exchange models is in the learner's state directory. It needs room
-for three copies of the trained tensors, one copy of the frozen tensors, and the final model.
+for three copies of the trained tensors, one copy of the frozen tensors (those that training never changes), and the
+final model.
 """
 
 from __future__ import annotations
@@ -32,54 +33,59 @@ def rounds(
     not_trainable: Collection[str] = (),
     keep: Iterable[Any] | None = None,
 ) -> Iterator[Epoch]:
-    """Use this function in place of `range(epochs)` in a training loop. A round begins with the global model in
-    `model`, runs the loop's body `training.epochs` times, and sends the model. After the loop, `model` is the final
-    version.
+    """Use this function in place of `range(epochs)` in a training loop. In each round, the function loads the global
+    model into `model`, lets the loop's body run `training.epochs` times, and sends the trained weights to the
+    controller. After the loop, `model` holds the final global model.
 
     - `model`: a torch module, which may be wrapped in DistributedDataParallel, sharded by FSDP2, or compiled. You can
       also pass a dictionary of NumPy arrays, which are changed in place; read-only arrays are treated as frozen
       tensors, which are not trained.
-    - `examples`, `test_examples`: the site's DataLoaders, data sets or tuples of arrays, or only their numbers of
-      examples. In distributed training, pass the data or numbers of the whole site, not the share of one rank. If you
-      pass only numbers, the learner cannot detect that the split into training and held-out examples has changed.
-    - `evaluate`: a function that returns the site's metrics by name, or an `Evaluation`. It runs in all ranks. If each
-      rank evaluates a part of the data, return an `Evaluation` with the number of that rank's examples. Otherwise, the
-      metrics of rank 0 are used. For a model with lazy layers, the function also runs once before the first round.
+    - `examples`, `test_examples`: the site's training data and held-out data. Each is a DataLoader, a data set, a tuple
+      of arrays, or just the number of examples. In distributed training, pass the data or numbers of the whole site,
+      not the share of one rank. If you pass only numbers, the learner cannot detect that the split into training and
+      held-out examples has changed.
+    - `evaluate`: a function that returns either a dictionary of metrics, such as `{"accuracy": 0.9}`, or an
+      `Evaluation`. In distributed training, every rank calls the function. If each rank evaluates a part of the data,
+      return an `Evaluation` with the number of that rank's examples. Otherwise, the metrics of rank 0 are used. For a
+      model with lazy layers, the function also runs once before the first round.
     - `batch_size`: the number of examples in one optimiser step, summed over all ranks. This argument is required if
       the site's policy sets `minBatchSize`.
     - `send`: which tensors of a module are sent in each round, as for `TorchLearner`.
     - `alone`: the number of epochs to train for when the script runs on its own, outside of a federation.
     - `not_trainable`: if `model` is a dictionary, the names of the arrays that no optimiser trains. These arrays are
-      not rounded when updates are compressed, and the controller averages them without applying a server optimiser. The
-      statistics of BatchNorm are recognised by their usual names.
+      not rounded when updates are compressed, and the controller averages them without applying a server optimiser. You
+      need not list BatchNorm statistics that have their usual names, such as `running_mean`.
     - `keep`: the objects whose state is restored when the script restarts, such as `[optimizer, scheduler]`. You can
       pass objects with `state_dict()`, generators of random numbers, and dictionaries. If you pass `keep`, a restart
       also restores personal tensors (those that are trained but never sent), any tensors outside `model` that the
       listed optimisers train, and the global random generators of the CPU and the model's devices.
 
-    Each rank saves the objects in `keep` after each round. A round that crashes, diverges, is cancelled or is repeated
-    has no effect on them. After a restart, the saved learning rate replaces the one in the code. The state directory
-    needs room for three copies of these objects, or four with `protocol.synchronous.overlap`.
+    Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
+    the changes that it made to these objects are discarded. After a restart, an optimiser in `keep` uses its saved
+    learning rate, even if the script now sets a different rate. The state directory needs room for three copies of
+    these objects, or four with `protocol.synchronous.overlap`.
 
-    The script receives no final model if the federation fails or sets `learner.withholdModel`. The same is true if the
-    script's updates go through an aggregator, which combines the updates of a group of learners, unless the script runs
-    on the machine where `metisfl join --aggregate` started that aggregator.
+    The script receives no final model if the federation fails or sets `learner.withholdModel`. A script also receives
+    no final model if it sends its updates to an aggregator, an intermediate server that combines the updates of a group
+    of learners. The exception is a script on the aggregator's own machine, where `metisfl join --aggregate` runs.
 
-    If the code after the loop fails or is stopped, `metisfl run` exits with status 1, and `metisfl join` with 9.
-    `metisfl run --resume` runs that code again. If the script's pod is being removed, that code has at most 30 seconds
-    to finish.
+    Your script may have code after the `rounds` loop, for example to save the model. If that code fails or is stopped,
+    `metisfl run` exits with status 1, and `metisfl join` exits with status 9. `metisfl run --resume` runs that code
+    again. If the script's pod is being removed, that code has at most 30 seconds to finish.
 
-    Put several networks, such as those of a GAN, into one `nn.ModuleDict`. A moving average (EMA) of the weights stays
-    at the site, unless you add it to that dictionary and pass `send="all"`.
+    To train several networks, such as those of a GAN, put them into one `nn.ModuleDict` and pass it as `model`. A copy
+    of the model that holds a moving average (EMA) of the weights stays at the site, unless you add the copy to the
+    `nn.ModuleDict` and pass `send="all"`.
 
-    When the federation ends, even if `targetMetric` or `plateau` ends it early, a script has 30 minutes to finish its
-    round (parameter `cancelSeconds`), and 10 minutes for the code after the loop (parameter `saveSeconds`).
+    When the federation ends, the script has 30 minutes to finish its current round, and 10 minutes to run the code
+    after the loop. The learner parameters `cancelSeconds` and `saveSeconds`, respectively, change these limits. The
+    limits also apply if `termination.targetMetric` or `termination.plateau` ends the federation early.
 
     If the federation ends without sending the script a final model, the script exits with status 1, and the code after
     its loop does not run.
 
-    Raises ValueError for what cannot be federated, such as weights in DeepSpeed, and SystemExit if the federation
-    ends without a final model.
+    Raises ValueError if the training set-up is not supported, for example if DeepSpeed manages the model's weights.
+    Raises SystemExit if the federation ends without a final model.
     """
     if (exchange := Exchange.of_script()) is None:
         return (Epoch(index, index + 1) for index in range(alone))
@@ -93,16 +99,18 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
     `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to
     round. Outside of a federation, this function does nothing.
 
-    - `keep`: save the optimiser and the schedule after each round, so that a restarted script continues with them.
-    - `send`: which tensors are sent in each round, as for `rounds`. A trainer that unfreezes layers later needs
-      `"all"`.
+    - `keep`: if true, the states of the optimiser and the learning-rate scheduler are saved after each round, so that a
+      restarted script continues with them.
+    - `send`: which tensors are sent in each round, as for `rounds`. Pass `send="all"` if the trainer unfreezes layers
+      during training.
 
-    The learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, or those that a LightningModule
-    logs in its validation.
+    With Transformers, the learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, so
+    `eval_loss` becomes `loss`. With Lightning, it reports the metrics that the LightningModule logs during validation.
 
-    The total number of steps or epochs that you configure in the trainer must cover all rounds. If too few steps are
-    left for a round, that round fails before training begins, and the script is restarted with a new learning-rate
-    schedule. The steps of a cancelled round also count towards the total.
+    The total number of steps or epochs that you configure in the trainer must cover all rounds: for 10 rounds of 2
+    epochs, configure at least 20 epochs. If too few steps are left for a round, that round fails before training
+    begins, and the script is restarted with a new learning-rate schedule. The steps of a cancelled round also count
+    towards the total.
 
     A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. If
     `training.steps` sets the length of a round, the trainer may not continue exactly where it stopped: Lightning begins
@@ -110,10 +118,11 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
     `ScriptRestarted` in these cases, and also if a DataLoader has persistent workers. The `state_dict()` of your
     callbacks is restored only with Lightning.
 
-    To enforce the `minBatchSize` of a site's policy, the batch size is read from the trainer's DataLoader, unless the
-    loader has a custom batch sampler.
+    A site's policy can require a minimum batch size (`minBatchSize`). To check it, the learner reads the batch size
+    from the trainer's DataLoader. The learner cannot read the batch size of a DataLoader that has a custom batch
+    sampler.
 
-    Raises ValueError for settings that would ignore or replace the global model, such as DeepSpeed and
+    Raises ValueError for trainer settings that would ignore or replace the global model, such as DeepSpeed and
     `load_best_model_at_end`, and for data sets without a length.
     """
     if (exchange := Exchange.of_script()) is None:
@@ -129,7 +138,8 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
 
 
 def context() -> ScriptContext:
-    """Return the script's parameters and its partition of the data. Outside of a federation, there are no parameters,
-    and there is a single partition (`index` 0, `count` 1)."""
+    """Return a `ScriptContext` with the learner's `parameters` from the Federation, and the index of its data
+    partition. Outside of a federation, there are no parameters, and there is a single partition (`index` 0, `count` 1).
+    """
     exchange = Exchange.of_script()
     return ScriptContext() if exchange is None else exchange.read_context()

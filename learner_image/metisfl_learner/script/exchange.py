@@ -56,11 +56,12 @@ class Tensors(StrEnum):
 
 @dataclass(frozen=True)
 class ScriptContext:
-    """A script's place in the federation. The fields are those of `LearnerContext`."""
+    """The name, settings and data partition of the learner that runs the script. Each attribute has the same meaning as
+    in `LearnerContext`."""
 
     learner_id: str = ""
     federation: str = ""
-    """Empty if the script runs alone."""
+    """The federation's name, or an empty string if the script runs outside of a federation."""
     parameters: Mapping[str, str] = field(default_factory=dict)
     partition: PartitionPlace = field(default_factory=lambda: PartitionPlace(0, 1))
     state_dir: Path | None = None

@@ -58,12 +58,14 @@ class _Round:
 
 
 class Epoch(int):
-    """The index of an epoch from 0, as `range` gives it. The index is computed from the federation's round, so it skips
-    values if the learner misses a round, and repeats them if a round is repeated.
+    """The value that `rounds` yields: an int that counts the epochs from 0, like the values of `range(epochs)`. The
+    value is computed from the federation's round number, so it skips values if the learner misses a round, and repeats
+    them if a round is repeated.
 
-    If the script runs outside of a federation, the attributes that come from `spec.training` are None.
+    If the script runs outside of a federation, the attributes `steps`, `learning_rate` and `seed` are None.
 
-    `torch.save` stores an Epoch as a tensor, which `torch.load` accepts. Save `int(epoch)` to get a number back.
+    If you put an Epoch into a checkpoint with `torch.save`, `torch.load` returns it as a tensor. To get a plain integer
+    back, save `int(epoch)` instead.
     """
 
     number: int
@@ -99,15 +101,15 @@ class Epoch(int):
 
     @property
     def cancelled(self) -> bool:
-        """Whether this round's result will be discarded, so that the script may skip the rest with `continue`. In
-        distributed training, the ranks see the cancellation at different times, so they must agree before any of them
-        skips."""
+        """Whether this round's result will be discarded, so that the script may skip the rest of the loop's body with
+        `continue`. In distributed training, the ranks see the cancellation at different times, so they must agree
+        before any of them skips."""
         return self._round.cancelled()
 
     def report(self, metrics: Mapping[str, Any], *, steps: int = 0) -> None:
         """Send training metrics to the controller together with the model update. In distributed training, each metric
-        is averaged over the ranks that report it. If you do not use a torch optimiser, pass the number of steps in this
-        epoch as `steps`."""
+        is averaged over the ranks that report it. If you do not use a torch optimiser, the learner cannot count your
+        optimiser steps, so pass the number of steps in this epoch as `steps`."""
         self._round.metrics.update(_numbers(metrics))
         self._round.steps += steps
 

@@ -34,16 +34,16 @@ def read_inputs(
     one row for each row of `source` that is not empty. `model` is a safetensors file, or the folder that
     `metisfl model export` or `metisfl run` has written.
 
-    `source` and `options` are those of `LearnerContext.table`. `parameters` takes the learner parameters that say how
-    to parse the file, such as `{"table.missing.chol": "0"}`. You have to pass them again here, because they are not
-    stored with the model. The target column is not needed. The function computes the columns of `spec.derived`, but
-    does not apply the row filter `spec.where`.
+    `source` and `options` have the same meaning as in `LearnerContext.table`. `parameters` takes the learner parameters
+    that say how to parse the file, such as `{"table.missing.chol": "0"}`. If you set such parameters for training, pass
+    them again here, because they are not stored with the model. The target column is not needed. The function computes
+    the columns of `spec.derived`, but does not apply the row filter `spec.where`.
 
     With `strict=False`, an undeclared value in a categorical column is treated as missing, and a number outside its
     column's `min` and `max` is clipped to that range. A warning gives the number of such values in each column.
 
-    Raises OSError if a file cannot be read. Raises ValueError if the model was not trained on a table, or the table
-    does not match its declaration.
+    Raises OSError if a file cannot be read. Raises ValueError if the model was not trained on a table, or if `source`
+    does not match the `spec.table` with which the model was trained.
     """
     stored = _stored_preparation(Path(model))
     if not stored:

@@ -18,7 +18,8 @@ from metisfl_learner.tables.split import Split
 
 
 class Examples(NamedTuple):
-    """A pair of arrays, as the adapters take it for `train` and `test`."""
+    """A pair `(x, y)` of inputs and targets. You can pass it as `train` or `test` to an adapter such as
+    `TorchLearner`."""
 
     x: NDArray[np.float32]
     """The model's inputs, with the shape (examples, features)."""
@@ -57,7 +58,7 @@ class Table:
         """The names of the columns of `x`, such as "age" and "stage=II"."""
         target = self._table.target_column
         self.classes = list(target.values or ()) if target else []
-        """The declared values of the target, if it is a category."""
+        """The class names that `spec.table` declares for the target column, if that column is categorical."""
         self.train = self._examples(preparation, split.train)
         """The `Examples` to train on."""
         self.test = self._examples(preparation, split.test)
@@ -91,8 +92,8 @@ class Table:
 
     @cached_property
     def frame(self) -> Any:
-        """All rows as a pandas DataFrame, before missing values are filled in and columns are scaled. The index has the
-        numbers of the file's rows."""
+        """All rows as a pandas DataFrame, before missing values are filled in and columns are scaled. The DataFrame's
+        index gives each row's number in the file."""
         read = self._rows.columns
         columns = {
             each.name: pd.Categorical.from_codes(read[each.name], each.values) if each.values else read[each.name]

@@ -100,8 +100,8 @@ class RunResult:
 
     metrics: Any
     """A table with one row for each round. It is a pandas.DataFrame if pandas is installed, and a MetricsTable
-    otherwise. Training metrics have the prefix `train_`, and the metrics of evaluators have the prefix
-    `evaluators_`."""
+    otherwise. Training metrics have the prefix `train_`, and the metrics of evaluators (learners that only evaluate)
+    have the prefix `evaluators_`."""
 
     rounds: int
     seconds: float
@@ -118,20 +118,21 @@ class RunResult:
     """What `metisfl run` prints at the end."""
 
     warnings: list[WarningDocument] = field(default_factory=list)
-    """Problems during the run, each with `reason`, `learner`, `message` and the number of `rounds`."""
+    """The warnings of the run. Each has the fields `reason`, `learner`, `message` and `rounds` (a number of rounds)."""
 
     best: BestModel | None = None
     """The model version with the best metric. It is None unless the federation sets `evaluation.best`,
     `termination.plateau` or `termination.targetMetric`."""
 
     analyses: Mapping[str, AnalysisResult] = field(default_factory=dict)
-    """The result of each of `spec.analyses` by its name, with the fields of results.json in snake case."""
+    """Maps the name of each analysis in `spec.analyses` to its result. A result has the fields of results.json in snake
+    case."""
 
     @cached_property
     def tables(self) -> dict[str, Any]:
-        """The results of the analyses, as the tables that `metisfl results` writes. The keys are the names of that
-        command's files. Each table is a pandas.DataFrame if pandas is installed, and a dictionary of columns
-        otherwise."""
+        """The results of the analyses, as the tables that `metisfl results` writes. Each key is the name of the file to
+        which that command writes the table. Each table is a pandas.DataFrame if pandas is installed, and a dictionary
+        of columns otherwise."""
         return analysis_frames(AnalysesDocument(dict(self.analyses)))
 
     @cached_property

@@ -1,4 +1,4 @@
-"""Flower: `FlowerLearner` runs an existing ClientApp or NumPyClient unchanged."""
+"""This is the adapter for Flower. `FlowerLearner` runs an existing ClientApp or NumPyClient unchanged."""
 
 from metisfl_learner.adapters.flower.learner import FlowerLearner
 

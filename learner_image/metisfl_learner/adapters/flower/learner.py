@@ -37,31 +37,35 @@ _BATCH_WITHOUT_TASK = 8
 class FlowerLearner(Learner):
     """This learner runs a Flower client: a ClientApp, a NumPyClient or a Client.
 
-    `weights` is the model before training: arrays or tensors by name, such as the state_dict of a new model, or a list.
-    If you omit it, the learner calls the client's `get_parameters`. `not_trainable` has the names or indices of
-    the model's buffers, which the controller averages without applying a server optimiser. The buffers of batch
-    normalisation are recognised automatically, but in a list of unnamed Keras arrays only if they still have their
-    initial values. Flower's `context.state` is kept between rounds, like any other state of a learner.
+    `weights` is the initial model. It is either a dictionary of arrays or tensors, such as the state_dict of a new
+    model, or a list of arrays. If you omit `weights`, the learner calls the client's `get_parameters`. `not_trainable`
+    has the names or indices of the model's buffers, which the controller averages without applying a server optimiser.
+    You usually need not list the buffers of batch normalisation, because the learner detects them. If `weights` is a
+    list of unnamed Keras arrays, however, the learner detects only buffers that still have their initial values.
 
-    The client finds its share of the data as in Flower's simulations, by "partition-id" and "num-partitions". The
-    method `config` lists the settings that it gets. The client trains for whole epochs, so `training.steps` is rounded
-    to a whole number of epochs. The adapter does not add FedProx's proximal term. If the client adds that term itself,
-    using "proximal-mu", list Capability.PROXIMAL_TERM in `supports`. The adapter cannot interrupt the client, so a
-    cancelled task ends only when the client returns.
+    Whatever the client stores in Flower's `context.state` is kept between rounds.
 
-    The constructor lets the client evaluate the model, to learn how many held-out examples it has. Raises ValueError if
-    there is no model.
+    As in Flower's simulations, the client selects its share of the data with the keys "partition-id" and
+    "num-partitions" of `context.node_config`. For the training settings that the client receives, see the method
+    `config` below. The client trains for whole epochs, so `training.steps` is rounded to a whole number of epochs. The
+    adapter does not add FedProx's proximal term. If the client adds that term itself, using the setting "proximal-mu",
+    set `supports = (Capability.PROXIMAL_TERM,)` in your subclass of FlowerLearner. The adapter cannot interrupt the
+    client, so a cancelled task ends only when the client returns.
 
-    With `protocol.synchronous.overlap`, the client trains for the next round in advance, and that training may be
-    discarded. Keep the client's state in `context.state`, because the client's attributes are not restored in that
-    case.
+    The constructor runs the client's evaluation on the initial model, to find out how many held-out examples the client
+    has. It raises ValueError if neither `weights` nor the client's `get_parameters` provides an initial model.
+
+    With `protocol.synchronous.overlap`, the client starts training for the next round before the current round has
+    ended, and that training may later be discarded. The learner then rolls back Flower's `context.state`, but not the
+    attributes of the client object. Therefore, keep all of the client's state in `context.state`.
     """
 
     framework = "flower"
 
     train_examples = 1
-    """The number of training examples. Set it so that the status and simulations use the right number. Updates are
-    weighted by the number that the client returns with each result."""
+    """The number of training examples. Set this attribute so that the federation's status shows the right number, and
+    simulations compute the right training time. It does not affect aggregation, which uses the number of examples that
+    the client returns with each result."""
 
     def __init__(
         self,
@@ -130,19 +134,24 @@ class FlowerLearner(Learner):
         return Evaluation(reply.examples, _numbers(reply.metrics, self.context))
 
     def config(self, task: TrainingTask) -> Config:
-        """Return the settings that the client gets in its run configuration and with each message. For `fit` and
-        `evaluate`, hyphens in the names become underscores.
+        """Return the dictionary of settings that the Flower client receives in `context.run_config` and with each
+        message. The keys contain hyphens, as in `context.run_config["local-epochs"]`. A NumPyClient or Client also
+        receives the settings as the `config` of its `fit` and `evaluate` methods. In that `config`, the keys have
+        underscores instead of hyphens, as in `config["local_epochs"]`.
 
-        The settings below have the names that Flower's own examples use. The Federation's parameters are added, and
-        override settings of the same name. For an evaluation, `task` is the latest training task.
+        The dictionary contains the keys listed below, which are named as in Flower's own examples. It also contains
+        every learner parameter (`spec.learner.parameters`). A parameter with the same name as a listed key, such as
+        "lr", overrides that key's value. When the client evaluates, it receives the settings of its most recent
+        training round.
 
         - "local-epochs", "batch-size": `training.epochs` and `training.batchSize`.
         - "learning-rate", "lr": `training.learningRate`.
         - "proximal-mu": `training.proximalMu`.
-        - "server-round": the round.
+        - "server-round": the number of the round.
 
         The Flower app also gets the settings under `[tool.flwr.app.config]` in its pyproject.toml. Such a setting
-        overrides the corresponding field of `spec.training` only if that field has its default value.
+        overrides the corresponding field of `spec.training` only if that field has its default value. For example,
+        `local-epochs = 3` takes effect if `training.epochs` is 1 (the default), but not if it is 2.
         """
         return {
             **self._app_settings.config(task),

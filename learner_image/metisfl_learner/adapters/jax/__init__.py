@@ -1,4 +1,5 @@
-"""JAX: `JaxLearner` trains a pytree of parameters, given a loss, an optimiser of Optax and data."""
+"""This is the adapter for JAX. You pass a pytree of parameters, a loss function, an Optax optimiser and the data, and
+`JaxLearner` provides the training loop."""
 
 from metisfl_learner.adapters.jax.examples import Examples
 from metisfl_learner.adapters.jax.learner import JaxLearner

@@ -48,24 +48,28 @@ from metisfl_learner.training_checks import check_steps, warn_of_unused_optimize
 class JaxLearner(Learner):
     """A learner that trains JAX parameters to minimise your loss function.
 
-    `params` is any pytree. Its arrays are named after their paths, such as "dense.kernel". `loss(params, *batch)`
-    returns the mean loss of a batch. If the batch is a tuple, each of its arrays is a separate argument. A dictionary
-    is passed as one argument. If `loss` has an argument `rng`, it gets a random key there, for example for dropout.
+    `params` holds the model's parameters, and can be any pytree. Each array is named after its path in the tree, so
+    `params["dense"]["kernel"]` becomes the tensor "dense.kernel". `loss(params, *batch)` returns the mean loss of a
+    batch. For a tuple batch `(x, y)`, the learner calls `loss(params, x, y)`. For a dictionary batch, it calls
+    `loss(params, batch)`. If `loss` has an argument named `rng`, the learner passes a random key as `rng`, which you
+    can use for dropout.
 
-    If `optimizer` is a function such as `optax.sgd`, it gets the task's learning rate. An optimiser such as
-    `optax.adam(1e-3)` keeps its own rate. The optimiser's state begins anew with each task, unless `keep_optimizer` is
-    set. `metrics(params, *batch)` returns a dictionary of metrics, each a mean over a batch of held-out examples.
-    Without this function, only the loss is reported. If a metric is a mean over something else, such as tokens, give
-    its value as a pair: the mean, and the number of values in that mean.
+    If `optimizer` is a function such as `optax.sgd`, the learner calls it with the federation's learning rate. If
+    `optimizer` is an already created optimiser such as `optax.adam(1e-3)`, it keeps its own learning rate. The
+    optimiser's state is reset in each round, unless you pass `keep_optimizer=True`.
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. To use
-    them, also pass a function `predict`, which takes the same arguments as `metrics` and returns the outputs and the
-    targets. The outputs can be regression values, boolean decisions or logits. With logits, the targets are class
-    indices.
+    `metrics(params, *batch)` returns a dictionary of metrics, each a mean over a batch of held-out examples. If you
+    omit `metrics`, only the loss is reported. If a metric is a mean over something other than examples, such as tokens,
+    return a pair `(mean, count)` for it, as in `{"accuracy": (token_accuracy, token_count)}`.
 
-    If the model has running statistics or random keys, pass them as `state`. The learner then calls
-    `loss(params, state, *batch)`, which returns the loss and the next state, and `metrics(params, state, *batch)`.
-    Random keys are not sent, and differ for each task and each learner.
+    `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as `["f1"]`
+    or `["rmse"]`. To use them, also pass a function `predict`, which takes the same arguments as `metrics` and returns
+    the outputs and the targets. The outputs can be regression values, boolean decisions or logits. With logits, the
+    targets are class indices.
+
+    If the model has running statistics or random keys, pass them as `state`. Both `loss` and `metrics` then take the
+    arguments `(params, state, *batch)`, and `loss` must return the pair `(loss, new_state)`. The random keys in `state`
+    are not sent to the controller, and differ for each round and each learner.
 
     Raises ValueError for data that cannot be trained on.
     """

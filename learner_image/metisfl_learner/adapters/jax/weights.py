@@ -21,8 +21,8 @@ STATE = "state"
 
 
 def named_arrays(tree: Tree, prefix: str = "") -> dict[str, Array]:
-    """Return the arrays of a pytree by their paths, such as {"layers.0.bias": …}. If you pass `prefix`, each name
-    begins with that prefix and a dot."""
+    """Flatten `tree` into a dictionary that maps the path of each array to the array, such as {"layers.0.bias": …}. If
+    you pass `prefix`, each name begins with that prefix and a dot."""
     return {name: np.asarray(leaf) for name, leaf in _named_leaves(tree, prefix).items()}
 
 
@@ -35,17 +35,18 @@ def weights_of(params: Tree, state: Tree) -> Weights:
 
 
 def load_model(params: Tree, state: Tree, weights: Weights) -> tuple[Tree, Tree]:
-    """Return pytrees that have the structure of `params` and `state`, and the values of a trained model such as that of
-    `metisfl.read_model`.
+    """Return copies of the pytrees `params` and `state` that are filled with the values from `weights`. `weights` is a
+    trained model, such as the result of `metisfl.read_model`.
 
-    Raises ValueError if a tensor is missing or has another shape.
+    Raises ValueError if an array of `params` or `state` is missing from `weights`, or has a different shape there.
     """
     return load_tree(params, weights), load_tree(state, weights, STATE)
 
 
 def load_params(like: Tree, weights: Weights, prefix: str = "") -> Tree:
-    """Return a pytree with the structure of `like` and the values of a trained model. Use this instead of `load_model`
-    if the model has no `state`. The function warns if the trained model does contain state."""
+    """Return a pytree with the structure of `like` and the values of the trained model `weights`. Use this function
+    instead of `load_model` if you passed no `state` to `JaxLearner`. If `weights` does contain state, such as running
+    statistics, the function warns that the state is not loaded."""
     unused = weights.keys() - _named_leaves(like, prefix).keys()
     if not prefix and (state := [name for name in unused if name.partition(".")[0] == STATE]):
         warnings.warn(

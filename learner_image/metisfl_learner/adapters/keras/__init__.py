@@ -1,4 +1,5 @@
-"""Keras 3, on TensorFlow, JAX or PyTorch: `KerasLearner` trains a compiled model with its own `fit`."""
+"""This is the adapter for Keras 3, with the TensorFlow, JAX or PyTorch backend. `KerasLearner` trains a compiled model
+by calling `model.fit`."""
 
 from metisfl_learner.adapters.keras.examples import Examples
 from metisfl_learner.adapters.keras.learner import KerasLearner

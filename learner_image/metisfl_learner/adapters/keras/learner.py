@@ -43,21 +43,21 @@ _FLOAT16_EPSILON = 1e-3
 class KerasLearner(Learner):
     """This learner trains and evaluates a compiled Keras model with the model's own `fit` and `evaluate`.
 
-    The learner uses the loss, metrics, optimiser and learning rate that you passed to `compile`. It uses the learning
-    rate of `spec.training` instead if you set `learning_rate_of_task`, or if the federation uses SCAFFOLD and the
-    optimiser is SGD without momentum or a schedule. The optimiser's state begins anew with each task, unless
-    `keep_optimizer` is set. `callbacks` and `class_weight` are passed to `fit`. The epoch numbers in `fit` continue
-    from round to round.
-
+    The learner uses the loss, metrics, optimiser and learning rate that you passed to `compile`. If you pass
+    `learning_rate_of_task=True`, it uses `spec.training.learningRate` instead of the compiled learning rate. It also
+    does so if the federation uses the SCAFFOLD algorithm and your optimiser is plain SGD, with neither momentum nor a
+    learning-rate schedule. The optimiser's state is reset in each round, unless you pass `keep_optimizer=True`.
+    `callbacks` and `class_weight` are passed to `fit`. The epoch numbers in `fit` continue from round to round.
 
     `train` and `test` are the training and held-out data. Each is a tuple `(x, y)` or `(x, y, sample_weight)`, a
     tf.data.Dataset, a PyDataset or a PyTorch DataLoader. `test` may be empty. `pooled_metrics` lists metrics such as
     "f1" or "rmse", which the controller computes over the examples of all sites. These metrics require a second pass
     over `test`.
 
-    A learning rate that a callback has set is kept for the next round, so LearningRateScheduler works as in one long
-    `fit`. Without `keep_optimizer`, a LearningRateSchedule starts again in each round. Callbacks that count epochs
-    without improvement also start again in each round, and they get no `val_` metrics.
+    A learning rate that a callback has set is kept for the next round, so the LearningRateScheduler callback works as
+    if all rounds were one call of `fit`. In contrast, a LearningRateSchedule object that you pass to the optimiser
+    restarts in each round, unless you pass `keep_optimizer=True`. Callbacks that count epochs without improvement, such
+    as ReduceLROnPlateau, restart their count in each round. They cannot monitor validation metrics such as `val_loss`.
 
     Keras's metric "accuracy" gives wrong values if the model outputs a single logit, if it is a multi-label model, or
     if the loss uses `ignore_class`. In these cases, the learner does not report that metric, and a warning names the

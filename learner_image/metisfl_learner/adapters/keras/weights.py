@@ -27,8 +27,9 @@ def weights_of(model: keras.Model) -> Weights:
 def load_weights(model: keras.Model, weights: Weights) -> None:
     """Load trained weights, such as the result of `metisfl.read_model`, into a Keras model that has been built.
 
-    Raises ValueError if the model is not built, if a tensor is missing or has another shape, or if the model has
-    another vocabulary than the file.
+    Raises ValueError if the model is not built, or if one of its tensors is missing from `weights` or has a different
+    shape there. Also raises ValueError if the vocabulary of a layer such as TextVectorization differs from the
+    vocabulary that `weights` was trained with.
     """
     check_vocabulary(model, weights)
     variables = named_variables(model)

@@ -1,4 +1,5 @@
-"""PyTorch Lightning: `LightningLearner` trains a LightningModule with Lightning's own Trainer."""
+"""This is the adapter for PyTorch Lightning. `LightningLearner` trains a LightningModule with Lightning's own
+Trainer."""
 
 from metisfl_learner.adapters.lightning.learner import LightningLearner
 

@@ -41,29 +41,31 @@ class LightningLearner(ModuleLearner):
     """Runs a LightningModule's training_step(), validation_step(), optimisers and hooks with Lightning's Trainer.
 
     The module sees all rounds as one long training run: `current_epoch`, `global_step` and schedulers continue from
-    round to round. Learning rates are those of configure_optimizers(). The metrics are what validation logs, without a
-    prefix "val_" or "val/".
+    round to round. The learner uses the learning rates that you set in configure_optimizers(). It reports the metrics
+    that the module logs during validation, and removes the prefix "val_" or "val/" from their names: "val_loss" becomes
+    "loss".
 
-    - `model`: a LightningModule of lightning.pytorch or pytorch_lightning, or the result of torch.compile for one.
-    - `train`, `test`, `collate`, `send`: as in TorchLearner. By default, the data are train_dataloader() and
-      val_dataloader() of `datamodule`, or else of the model.
-    - `keep_optimizer`: each task's optimisers begin with the state of the previous task's optimisers, such as Adam's
-      moments.
-    - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
-      To use them, return {"outputs": …, "targets": …} from validation_step(). The outputs can be regression values,
-      boolean decisions or logits.
+    - `model`: a LightningModule from the package lightning.pytorch or pytorch_lightning. It may be compiled with
+      torch.compile.
+    - `train`, `test`, `collate`, `send`: as in TorchLearner. If you omit `train` and `test`, the learner calls
+      train_dataloader() and val_dataloader() on `datamodule`, or on `model` if there is no `datamodule`.
+    - `keep_optimizer`: if true, the optimisers' state, such as Adam's moments, is carried over from one round to the
+      next.
+    - `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as
+      `["f1"]` or `["rmse"]`. To use them, return {"outputs": …, "targets": …} from validation_step(). The outputs can
+      be regression values, boolean decisions or logits.
     - `trainer_options`: arguments of the Trainer, such as gradient_clip_val, precision or callbacks. max_epochs and
       max_steps count the epochs and steps of all rounds together.
 
-    A module that reads `trainer.max_epochs` or `trainer.estimated_stepping_batches` needs the option max_epochs.
-    Callbacks and the module's Python attributes do not survive a restart. The learner refuses EarlyStopping, and
-    callbacks for gradual unfreezing or weight averaging. It also refuses Trainer options that choose devices or shorten
-    a round, such as `devices` and `limit_train_batches`.
+    If your module reads `trainer.max_epochs` or `trainer.estimated_stepping_batches`, pass `max_epochs` to
+    LightningLearner. The state of callbacks and the module's plain Python attributes are lost when the learner
+    restarts. The learner refuses EarlyStopping, and callbacks for gradual unfreezing or weight averaging. It also
+    refuses Trainer options that choose devices or shorten a round, such as `devices` and `limit_train_batches`.
 
     prepare_data(), setup() and configure_model() run once, when the learner starts, and teardown() does not run.
 
-    Raises TypeError if `model` is not a LightningModule or the data cannot be used. Raises ValueError for options that
-    a learner cannot use.
+    Raises TypeError if `model` is not a LightningModule or the data cannot be used. Raises ValueError if
+    `trainer_options` contains an unsupported option.
     """
 
     framework = "lightning"

@@ -1,4 +1,5 @@
-"""scikit-learn: `SklearnLearner` trains an estimator or a pipeline with `partial_fit` or `warm_start`."""
+"""This is the adapter for scikit-learn. `SklearnLearner` trains an estimator or a pipeline with `partial_fit` or
+`warm_start`."""
 
 from metisfl_learner.adapters.sklearn.learner import Examples, SklearnLearner, load_model
 

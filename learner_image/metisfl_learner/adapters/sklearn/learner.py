@@ -57,42 +57,50 @@ class _Transformed(NamedTuple):
 
 
 class SklearnLearner(Learner):
-    """This learner trains a scikit-learn estimator, or a pipeline that ends in one.
+    """This learner trains a scikit-learn estimator, or a pipeline whose last step is an estimator.
 
-    It trains estimators that have `partial_fit` and weights (SGDClassifier, MLPClassifier and the like), linear ones
-    with `warm_start` (LogisticRegression), naive Bayes and MiniBatchKMeans. Each estimator keeps its own settings,
-    including its learning rate. For a classifier, `classes` must list all classes of the federation, even those that
-    this learner's data lack. Scalers in a pipeline are sent with the model, so all sites use the scalers of the learner
-    that provided the initial model. To report your own metrics, override `measure`. The controller checks that all
-    sites have the same table columns and classes, and that their fitted transformers have the same categories and
-    vocabularies (see `Learner.input_names`).
+    The learner supports linear models and neural networks that have `partial_fit` (such as SGDClassifier and
+    MLPClassifier), linear models that have `warm_start` (such as LogisticRegression), naive Bayes, and MiniBatchKMeans.
+    The estimator trains with the hyperparameters that you gave it, including its learning rate. For a classifier,
+    `classes` must list the classes of all sites, including classes that do not occur in this learner's data. The fitted
+    statistics of a pipeline's scalers, such as the means of a StandardScaler, are sent as part of the model. All sites
+    therefore scale their data with the statistics of the learner that provided the initial model. To report your own
+    metrics, override `measure`. The controller checks that all sites have the same table columns and classes, and that
+    their fitted transformers have the same categories and vocabularies (see `Learner.input_names`).
 
-    `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites. With
-    two classes, the positive class is the one that sorts last.
+    `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as `["f1"]`
+    or `["rmse"]`. With two classes, the positive class is the one that sorts last.
 
-    With differential privacy, linear models are trained by DP-SGD on their own loss and penalty, with the task's
-    learning rate (docs/privacy/differential-privacy.md).
+    With differential privacy, the learner trains a linear model with DP-SGD instead of scikit-learn's solver. It uses
+    the estimator's loss function and regularisation penalty, and the learning rate from `spec.training`
+    (docs/privacy/differential-privacy.md).
 
-    The optimiser of a neural network is reset in each round. With Lasso and ElasticNet, a site does not change the
-    coefficients of columns that are constant in its data. When the sites' MiniBatchKMeans models are averaged, each
-    cluster centre is weighted by the number of examples that are assigned to it.
+    With MLPClassifier and MLPRegressor, the optimiser's state is reset in each round. With Lasso and ElasticNet, a site
+    does not change the coefficients of columns that are constant in its data. When the sites' MiniBatchKMeans models
+    are averaged, each cluster centre is weighted by the number of examples that are assigned to it.
 
-    Classifiers report accuracy and, if they predict probabilities, the loss. With multiple labels, both are means over
-    the labels. Regressors report their squared error.
+    For a classifier, the learner reports `accuracy` and, if the classifier has `predict_proba`, the log loss as `loss`.
+    For a multi-label classifier, both metrics are averaged over the labels. For a regressor, the learner reports the
+    mean squared error as `loss`.
 
-    Differential privacy supports LogisticRegression, SGDClassifier, Perceptron, SGDRegressor, ElasticNet, Lasso,
-    PoissonRegressor and GammaRegressor, also with sparse inputs or a dictionary as `class_weight`. With differential
-    privacy, the learner refuses all other estimators, classifiers for which you do not pass `classes`, and
-    `class_weight="balanced"`. It also refuses pipeline steps that learn from data, even if you have fitted them
-    beforehand.
+    With differential privacy, you can use LogisticRegression, SGDClassifier, Perceptron, SGDRegressor, ElasticNet,
+    Lasso, PoissonRegressor and GammaRegressor. The inputs may be sparse, and `class_weight` may be a dictionary. With
+    differential privacy, the learner raises an error if you use any other estimator, omit `classes` for a classifier,
+    or set `class_weight="balanced"`. It also refuses preprocessing steps that learn from data, such as StandardScaler,
+    even if you have fitted them beforehand.
 
-    Estimators such as SGDClassifier normally take a step for each row. If the site's policy sets `minBatchSize`, they
-    take only one step for each batch, the mean of the steps for its rows, and so train much more slowly. To enforce
-    `minBatchSize`, the learner must know how many rows each step uses. For an estimator that is not part of
-    scikit-learn, it knows this only if the estimator has a `batch_size`.
+    Estimators such as SGDClassifier normally update their weights after each row. A site's policy can forbid this by
+    setting `minBatchSize`, the minimum number of rows in one training step. The learner then averages the updates for
+    all rows of a batch and applies them as one step, so training converges much more slowly. With a third-party
+    estimator that has no `batch_size` parameter, the learner cannot see the individual steps, and enforces
+    `minBatchSize` only for each call of `partial_fit`.
 
-    For the metric `c_index`, a regressor must predict the survival time, and accept a `y` with two columns, the time
-    and the event. SGDRegressor accepts only one column, so you cannot use it.
+    To report the metric `c_index` (the concordance index) for survival data, use a regressor. Its `fit` or
+    `partial_fit` must accept a `y` of shape (examples, 2). The first column of `y` is the observed time, and the second
+    is 1 for an event or 0 for a censored example. The regressor's `predict` must return an array of the same shape,
+    with the predicted survival time in the first column. If no example is censored, `y` and the predictions can instead
+    be one-dimensional arrays of times. SGDRegressor accepts only a one-dimensional `y`, so you cannot use it with
+    censored data.
 
     Raises ValueError for unsupported estimators, and for data that cannot be trained on.
     """
@@ -175,8 +183,8 @@ class SklearnLearner(Learner):
                 require_same_outputs(getattr(loaded, method)(inputs), getattr(estimator, method)(x), advice)
 
     def measure(self, estimator: Any, x: Any, y: Any) -> Mapping[str, float]:
-        """Return the metrics of a trained estimator, each as a mean over the given examples. With a pipeline, `x` has
-        already passed through its transformers."""
+        """Return the metrics of a trained estimator, each as a mean over the given examples. If you train a pipeline,
+        `estimator` is its last step, and the earlier steps have already transformed `x`."""
         if is_clusterer(estimator):
             return {"loss": -estimator.score(x) / len(y)}
         if is_regressor(estimator):
@@ -287,12 +295,12 @@ class SklearnLearner(Learner):
 
 
 def load_model(estimator: Any, weights: Weights, examples: Any, classes: Iterable[Any] | None = None) -> Any:
-    """Return a copy of an estimator or a pipeline that has the trained weights from a model file
-    (`metisfl.read_model`).
+    """Return a copy of `estimator`, which may be a pipeline, with the trained `weights` loaded into it. Use
+    `metisfl.read_model` to read `weights` from a model file.
 
-    `examples` is a sample of the model's inputs. It can have any number of rows, because only its columns matter.
-    `classes` is the same as for SklearnLearner. Raises ValueError if the arrays do not fit, or if the model was trained
-    with other columns, classes or vocabularies.
+    `examples` is a sample of the model's inputs. It can have any number of rows, because only its columns matter. For a
+    classifier, pass the same `classes` as you passed to SklearnLearner. Raises ValueError if the arrays in `weights` do
+    not match the arrays of `estimator`, or if the model was trained with different columns, classes or vocabularies.
     """
     known = _known_classes(estimator, classes, [])
     model = estimators.prepare(estimator, examples, _any_targets(weights, _length(examples), known), known)

@@ -68,8 +68,8 @@ def _listed(names: Collection[str]) -> str:
 
 
 def names_without_batch_norm(model: nn.Module) -> list[str]:
-    """Return the names of all tensors that do not belong to a BatchNorm layer. Pass them as `send` to keep these layers
-    at each site, as in FedBN (arXiv 2102.07623)."""
+    """Return the names of all tensors that do not belong to a BatchNorm layer. Pass the result as the `send` argument
+    of `TorchLearner` to keep the BatchNorm layers local to each site, as in FedBN (arXiv 2102.07623)."""
     layers = {name: each for name, each in model.named_modules(remove_duplicate=False) if isinstance(each, _BatchNorm)}
     own = {memory_of(tensor) for layer in layers.values() for tensor in (*layer.parameters(), *layer.buffers())}
     state = model.state_dict(keep_vars=True)

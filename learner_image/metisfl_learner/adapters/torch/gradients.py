@@ -15,8 +15,8 @@ from metisfl_learner.learner import Array
 class ProximalTerm:
     """Adds the gradient of FedProx's proximal term, mu / 2 · |w − w_received|², to the parameters' gradients.
 
-    Create it after you load the global model, and before you train. The constructor copies the parameters as
-    w_received, so it needs memory for one more copy of the model.
+    Create a ProximalTerm after you load the global model, and before you train. The constructor saves a copy of
+    `parameters` (w_received in the formula), so it needs memory for one more copy of the model.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter], mu: float) -> None:
@@ -24,7 +24,8 @@ class ProximalTerm:
         self._mu = mu
 
     def add_to_gradients(self, scale: float = 1.0) -> None:
-        """Call this after each backward pass. It skips parameters that have no gradient.
+        """Add the proximal term's gradient to each parameter's `grad`. Call this method after each backward pass. It
+        skips parameters that have no gradient.
 
         If you use loss scaling and have not unscaled the gradients yet, pass the scaling factor as `scale`.
         """
@@ -35,11 +36,11 @@ class ProximalTerm:
 
 
 class Correction:
-    """Applies SCAFFOLD's correction c − c_i (see `TrainingTask.correction`) to a module's parameters, which it matches
-    by name.
+    """Applies SCAFFOLD's correction c − c_i (see `TrainingTask.correction`) to a module's parameters. Each array in
+    `correction` is applied to the parameter of the same name.
 
-    If the parameters have different names in the global model than in your module, pass a mapping from the global names
-    to the parameters as `module`.
+    If the parameters have different names in the global model than in your module, pass a dictionary as `module` that
+    maps each name in the global model to your parameter, such as `{"head.weight": net.fc.weight}`.
     """
 
     def __init__(self, module: nn.Module | Mapping[str, nn.Parameter], correction: Mapping[str, Array]) -> None:
@@ -51,9 +52,10 @@ class Correction:
         ]
 
     def add_to_weights(self, learning_rate: float, optimizers: Iterable[Any] = ()) -> None:
-        """Subtract learning_rate · (c − c_i) from the parameters. Call it after each step of the optimiser.
+        """Subtract `learning_rate` times the correction from the parameters. Call this method after each step of the
+        optimiser.
 
-        - `learning_rate`: the task's learning rate, even if the optimiser uses a different rate.
+        - `learning_rate`: pass `task.learning_rate`, even if the optimiser uses a different rate.
         - `optimizers`: the optimisers that train the parameters. If a scheduler has lowered their learning rates, the
           correction is lowered by the same factor.
         """

@@ -83,58 +83,65 @@ class TorchLearner(ModuleLearner):
     - `train`, `test`: the training and held-out data. Each is a map-style data set, a DataLoader over such a data set,
       a dictionary of tensors, or a tuple of tensors with the targets last. `test` may be empty or None. A `Reusable`
       learner omits both arguments, and calls `set_examples` instead.
-    - `loss`: maps the model's outputs and the targets to the mean loss of a batch. By default, the learner uses the
-      loss that the model returns. If the model returns no loss, the learner uses cross-entropy, and refuses targets
-      that are not classes.
-    - `optimizer`: makes an optimiser from parameters and a learning rate. The learner creates a new optimiser for each
-      task.
-    - `scheduler`: makes a scheduler from the optimiser. The schedule continues from round to round.
+    - `loss`: a function `loss(outputs, targets)` that returns the mean loss of a batch. By default, the learner uses
+      the loss that the model returns. If the model returns no loss, the learner uses cross-entropy, and raises an error
+      if the targets do not represent classes.
+    - `optimizer`: a callable that takes the model's parameters and a learning rate and returns an optimiser, such as
+      `lambda parameters, lr: torch.optim.Adam(parameters, lr)`. The learner creates a new optimiser for each round.
+    - `scheduler`: a function that takes the optimiser and returns a learning-rate scheduler, such as
+      `lambda optimizer: ExponentialLR(optimizer, 0.9)`. The schedule continues from round to round.
     - `scheduler_interval`: whether the scheduler is stepped after each "epoch" or each "step".
-    - `max_grad_norm`: the Euclidean norm of all gradients is clipped to this before each step. The norm includes
-      FedProx's proximal term, but not SCAFFOLD's correction.
+    - `max_grad_norm`: before each step, the gradients are clipped so that their total L2 norm is at most this value.
+      With FedProx, the gradient of the proximal term is added before clipping. With SCAFFOLD, the correction is not
+      clipped.
     - `metrics`: a mapping from metric names to functions. Each function gets the outputs and targets of all held-out
-      examples at once. If sequence lengths differ between batches, outputs are padded with 0, labels with the label
-      that the loss ignores, and float targets with NaN. If a function raises ValueError, its metric is left out. For
-      metrics that are means over examples, override `measure` instead. By default, `measure` reports the loss and, for
-      classification, the accuracy.
-    - `pooled_metrics`: names such as "f1" or "rmse", which the controller computes over the examples of all sites.
-    - `keep_optimizer`: each task's optimiser begins with the state of the previous task's optimiser, such as Adam's
-      moments.
+      examples at once. If sequence lengths differ between batches, the batches are padded to the same length: outputs
+      with 0, class labels with the loss's ignore index, and float targets with NaN. If a function raises ValueError,
+      its metric is left out. For metrics that are means over examples, override `measure` instead. By default,
+      `measure` reports the loss and, for classification, the accuracy.
+    - `pooled_metrics`: the names of metrics that the controller computes over the examples of all sites, such as
+      `["f1"]` or `["rmse"]`.
+    - `keep_optimizer`: if true, the optimiser's state, such as Adam's moments, is carried over from one round to the
+      next.
     - `mixed_precision`: the dtype for torch.autocast, either torch.bfloat16 or torch.float16.
-    - `collate`: makes a batch of the examples of a data set, as in a DataLoader.
-    - `send`: which tensors are sent in each round. "all" sends every tensor. "trainable" sends the parameters that need
-      a gradient, and the buffers. You can also pass a list of tensor names or patterns such as `"encoder.*"`.
+    - `collate`: a function that merges a list of examples into a batch, like the `collate_fn` of a DataLoader.
+    - `send`: which tensors are sent in each round. "all" sends every tensor. "trainable" sends the buffers and the
+      parameters with `requires_grad=True`. You can also pass a list of tensor names or patterns such as `"encoder.*"`.
     - `micro_batch_size`: the maximum number of examples in one forward pass. A larger batch is split into parts whose
       gradients are accumulated, which takes less memory and gives the same optimiser steps. If `loss` compares the
       examples of a batch with each other, as a contrastive loss does, each part needs two forward passes: one to
       compute the loss of the whole batch, and one to compute the gradients.
 
-    Buffers, such as the running statistics of BatchNorm, and parameters that need no gradient are sent too, but are
-    marked as not trainable.
+    By default, the learner also sends buffers, such as the running statistics of BatchNorm, and parameters with
+    `requires_grad=False`. It lists these tensors in `Learner.not_trainable`.
 
     Special cases:
 
-    - With `training.steps`, a DataLoader that does not shuffle continues where the last task stopped.
+    - If `training.steps` sets the length of a round and your DataLoader does not shuffle, each round continues at the
+      position in the data where the previous round stopped.
     - If your examples cannot be stacked, such as scans of different sizes, set `training.batchSize` to 1.
-    - `loss` can be your own function that calls one of PyTorch's cross-entropy losses, for example after reshaping its
-      arguments. If you use any other loss that is not a mean over examples, override `loss_terms`.
-    - With BatchNorm, a last batch of one example is left out.
-    - To find the current position in a learning-rate schedule, the learner assumes that all earlier rounds were as long
-      as the current one. With `training.steps`, each round counts as one epoch of the schedule.
+    - The learner needs to know how many values `loss` averages over in a batch. It finds this number itself if `loss`
+      is a mean over examples, or calls one of PyTorch's cross-entropy losses (even with reshaped arguments). For any
+      other loss, override `loss_terms` to return the number.
+    - If the model has BatchNorm layers and the last batch of an epoch has only one example, that batch is skipped.
+    - In each round, the learner creates a new scheduler and advances it past the earlier rounds, assuming that each of
+      them had as many steps as the current round. With `training.steps` and `scheduler_interval="epoch"`, the scheduler
+      is stepped once per round.
     - float16 parameters cannot be trained with Adam's default `eps` or with `mixed_precision=torch.float16`. With
-      either setting, the learner trains and saves them as float32, and an `initialModel` must store them as float32,
-      too.
-    - The tensors of a model in torch.compile or DataParallel are saved without the prefixes `_orig_mod.` and
-      `module.`, unless your class overrides `train` or `evaluate`.
+      either setting, the learner converts such parameters to float32 for training and saving. If the Federation starts
+      from a model file (`initialModel`), that file must store them as float32, too.
+    - torch.compile and DataParallel add the prefixes `_orig_mod.` and `module.` to the names of a model's tensors. The
+      learner saves the tensors without these prefixes, unless your subclass overrides `train` or `evaluate`.
 
-    The learner needs memory for two more copies of the model than a plain training loop, or three if you override
-    `train`.
+    Compared with a plain PyTorch training loop, the learner needs memory for two additional copies of the model. If you
+    override `train`, it needs three additional copies.
 
-    Tensors have the names of `state_dict()`. With `send="trainable"`, a buffer that contains integers of 2^40 or more
-    is treated as a constant and is not averaged, because averaging would round such large values.
+    Each tensor of the global model is named after its key in `model.state_dict()`. With `send="trainable"`, a buffer
+    that contains integers of 2^40 or more is treated as a constant and is not averaged, because averaging would round
+    such large values.
 
-    Raises TypeError for data without a length. Raises ValueError if there are no training examples, unless the learner
-    is an evaluator.
+    Raises TypeError if `train` or `test` does not support `len()`. Raises ValueError if there are no training examples,
+    unless the learner is an evaluator (a learner that only evaluates).
     """
 
     framework = "torch"
@@ -196,7 +203,8 @@ class TorchLearner(ModuleLearner):
             )
 
     def set_examples(self, train: Examples | None, test: Examples | None) -> None:
-        """Set the client's data. Call this in `Reusable.load_client`, instead of passing data to the constructor."""
+        """Set the training and held-out data of the current client. Call this in `Reusable.load_client`, instead of
+        passing data to the constructor."""
         context = self.context
         self._begin_with(train, test, self.__collate)
         self._kept = KeptState(context) if self.__keep_optimizer else None
@@ -297,11 +305,11 @@ class TorchLearner(ModuleLearner):
         return {name: WeightedFloat(mean) for name, mean in self._default_means(outputs, targets).items()}
 
     def loss_terms(self, batch: Any) -> int:
-        """Return the number of values that the loss of a batch averages. By default, this is the number of examples or,
-        if the batch is a dictionary, the number of labelled tokens.
+        """Return the number of terms over which the loss of `batch` is averaged, that is, the denominator of the mean.
+        By default, this is the number of examples or, if the batch is a dictionary, the number of labelled tokens.
 
-        Override this method if your loss averages over something else. The method is not used if your loss calls one of
-        PyTorch's classification losses.
+        Override this method if your loss is a mean over something other than examples or labelled tokens. The method is
+        not used if your loss calls one of PyTorch's classification losses.
         """
         tokens = predicted_tokens(self.model, batch)
         return batch_size(batch) if tokens is None else tokens

@@ -52,8 +52,9 @@ def ignores_rate(factory: OptimizerFactory, made: Optimizer, parameters: list[nn
 class GradientDescent:
     """Plain stochastic gradient descent, the local optimiser of FedAvg (McMahan et al. 2017, arXiv 1602.05629).
 
-    This class takes the same steps as torch.optim.SGD. It exists because the optimisers of torch.optim import PyTorch's
-    compiler when first used, which costs each learner several seconds and about 80 MB of memory.
+    This class updates the parameters exactly as torch.optim.SGD does with its default settings. It exists because the
+    optimisers of torch.optim import PyTorch's compiler when first used, which costs each learner several seconds and
+    about 80 MB of memory.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter], learning_rate: float) -> None:

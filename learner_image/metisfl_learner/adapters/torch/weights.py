@@ -80,9 +80,11 @@ def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> 
 
 
 def tied_names(module: nn.Module) -> dict[str, str]:
-    """Find the tensors that have several names in the module's state, and map each later name to the first one.
+    """Find tied weights, that is, tensors that appear under several names in `module.state_dict()`. Return a dictionary
+    that maps each additional name of such a tensor to its first name.
 
-    A language model whose output layer shares the weights of its embedding gives {"head.weight": "embedding.weight"}.
+    For example, if a language model's output layer shares its weights with the embedding, the result is {"head.weight":
+    "embedding.weight"}.
     """
     first: dict[int, str] = {}
     tied = {}

@@ -1,4 +1,5 @@
-"""Hugging Face Transformers: `TransformersLearner` fine-tunes its models, with or without PEFT."""
+"""This is the adapter for Hugging Face Transformers. `TransformersLearner` fine-tunes a Transformers model, with or
+without PEFT."""
 
 from metisfl_learner.adapters.transformers.learner import TransformersLearner
 

@@ -33,23 +33,26 @@ def adam_w(parameters: Iterable[nn.Parameter], learning_rate: float) -> Any:
 class TransformersLearner(TorchLearner):
     """This learner fine-tunes a Transformers model, with or without PEFT adapters.
 
-    - `dataset`: tokenised examples, as dictionaries with the names of the model's arguments and `labels`. You can pass
-      a dictionary with the parts "train" and "test" (or "validation"), such as a `datasets.DatasetDict`. If you pass a
-      single data set, every tenth example is held out. A part without labels is not used for evaluation.
-    - `collator`: makes a batch of examples; by default, shorter texts are padded. A collator that is not from
-      Transformers gets all columns, also those that the model does not accept.
+    - `dataset`: a data set of tokenised examples. Each example is a dictionary that contains `labels` and the model's
+      inputs, such as `input_ids`. You can also pass a dictionary of data sets with the splits "train" and "test" (or
+      "validation"), such as a `datasets.DatasetDict`. If you pass a single data set, every tenth example is held out. A
+      "test" or "validation" split that has no labels is not used for evaluation.
+    - `collator`: a function that merges a list of examples into a batch. The default collator pads shorter texts. If
+      you pass a collator that is not part of the Transformers library, it receives all columns of `dataset`, including
+      columns that the model does not accept.
     - `tokenizer`: used to check that all sites have the same vocabulary. The default is the collator's tokenizer.
     - `options`: further arguments of TorchLearner. Three defaults differ here: the optimiser is AdamW and keeps its
-      state from task to task, `micro_batch_size` is 32, and `send` is "trainable". For a model with LoRA, only the
-      adapters are therefore sent in each round.
+      state from round to round, `micro_batch_size` is 32, and `send` is "trainable". With `send="trainable"`, a LoRA
+      model sends only its adapters in each round.
 
-    The loss is the one that the model returns. Raises ValueError for a data set without examples.
+    The learner minimises the loss that the model's forward pass returns. Raises ValueError if `dataset` is empty.
 
-    With the double quantisation of bitsandbytes, a site may be refused if its base model or its kind of device differs
-    from the other sites'. To avoid that, quantise the base model once, save it with `save_pretrained`, and load that
-    folder at every site.
+    If you use the double quantisation option of bitsandbytes, a site may be unable to join if it quantised a different
+    base model than the other sites, or did so on a different kind of device. To avoid that, quantise the base model
+    once, save it with `save_pretrained`, and load that folder at every site.
 
-    To train as Hugging Face's `Trainer` does, pass `max_grad_norm=1.0`, a `scheduler` and `scheduler_interval="step"`.
+    To clip gradients and schedule the learning rate as Hugging Face's `Trainer` does, pass `max_grad_norm=1.0`, a
+    `scheduler` and `scheduler_interval="step"`.
     """
 
     framework = "transformers"
