@@ -279,10 +279,11 @@ spec:
                 x-kubernetes-validations:
                 - rule: 'self.columns.all(c, !has(c.type) || c.type == ''Number'' ? !has(c.values) : has(c.values) == (c.type
                     == ''Category'') && !has(c.min) && !has(c.max))'
-                  message: a column of type Category needs values and has no min or max; one of type Number has no values;
-                    one of type Date has none of these
+                  message: a column of type Category needs values and has no min or max; a column of type Number must not
+                    set the field values; a column of type Date must not set any of these three fields
                 - rule: '!(self.scaling == ''Standard'' && self.statistics == ''Disabled'')'
-                  message: scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None
+                  message: scaling Standard, the default, requires statistics; with statistics Disabled, set scaling to Range
+                    or None
                 - rule: '!(self.scaling == ''Range'') || (self.columns.all(c, has(c.values) || (has(self.target) && c.name
                     == self.target) || (has(self.event) && c.name == self.event) || (has(c.min) && has(c.max)) || (has(c.type)
                     && c.type == ''Date'') || (has(c.auxiliary) && c.auxiliary)))'
@@ -626,10 +627,10 @@ spec:
                 x-kubernetes-validations:
                 - rule: has(self.file) == (self.from == 'File') && has(self.url) == (self.from == 'Url') && has(self.federation)
                     == (self.from == 'Federation')
-                  message: 'set file with from: File, url with from: Url, federation with from: Federation, and none of them
-                    otherwise'
+                  message: if initialModel.from is File, Url or Federation, the field of the same name (file, url or federation)
+                    must be set; the fields for other sources are not allowed
                 - rule: '!has(self.sha256) || self.from in [''File'', ''Url'']'
-                  message: 'sha256 is for from: File and from: Url only'
+                  message: sha256 is allowed only if initialModel.from is File or Url
                 - rule: '!has(self.url) || has(self.sha256)'
                   message: a url requires the sha256 of its file
               training:
@@ -920,11 +921,11 @@ spec:
                         type: object
                         x-kubernetes-validations:
                         - rule: '!has(self.exponent) || !has(self.type) || self.type == ''Polynomial'''
-                          message: exponent is for type Polynomial only
+                          message: staleness.exponent is for type Polynomial only
                         - rule: '!has(self.a) || has(self.type) && self.type == ''Hinge'''
-                          message: a is for type Hinge only
+                          message: staleness.a is for type Hinge only
                         - rule: '!has(self.b) || has(self.type) && self.type == ''Hinge'''
-                          message: b is for type Hinge only
+                          message: staleness.b is for type Hinge only
                       maxStaleness:
                         description: 'Maximum staleness of an update. Older updates are dropped, and their learners start
                           again from the newest version. Default: 20.'
@@ -948,7 +949,7 @@ spec:
                 x-kubernetes-validations:
                 - rule: ((!has(self.synchronous) || self.type == 'Synchronous') && (!has(self.semiSynchronous) || self.type
                     == 'SemiSynchronous')) && (!has(self.asynchronous) || self.type == 'Asynchronous')
-                  message: 'set only the member that type names: synchronous, semiSynchronous or asynchronous'
+                  message: of the fields synchronous, semiSynchronous and asynchronous, set only the one that matches protocol.type
                 - rule: has(self.type) == has(oldSelf.type) && (!has(self.type) || self.type == oldSelf.type)
                   message: type is fixed when the federation is created; to change it, create another federation
               selection:
@@ -1037,7 +1038,7 @@ spec:
                     type: object
                     x-kubernetes-validations:
                     - rule: self.candidates >= self.learners
-                      message: candidates must not be less than learners
+                      message: powerOfChoice.candidates must not be less than powerOfChoice.learners
                   perGroup:
                     description: Required for type PerGroup, which selects a fixed number of learners from each learner group.
                     properties:
@@ -2261,8 +2262,8 @@ spec:
                       size: 1Gi
                     x-kubernetes-validations:
                     - rule: '!(has(self.existingClaim) && (self.retain == true || has(self.storageClassName)))'
-                      message: existingClaim cannot be combined with storageClassName, as the claim has one, or with retain,
-                        as it is never deleted
+                      message: 'existingClaim cannot be combined with storageClassName or retain: an existing claim already
+                        has a storage class, and is never deleted'
                     - rule: has(self.existingClaim) == has(oldSelf.existingClaim) && (!has(self.existingClaim) || self.existingClaim
                         == oldSelf.existingClaim)
                       message: existingClaim is fixed when the federation is created; to change it, create another federation
@@ -2402,10 +2403,10 @@ spec:
                       bootstrapSeconds: 2592000
                     x-kubernetes-validations:
                     - rule: has(self.certManager) == (self.mode == 'CertManager') && has(self.secret) == (self.mode == 'Secret')
-                      message: certManager is required for mode CertManager, secret for mode Secret; they are not allowed
-                        for other modes
+                      message: certManager is required for mode CertManager, and tls.secret for mode Secret; they are not
+                        allowed for other modes
                     - rule: '!has(self.serverName) || self.mode in [''Auto'', ''CertManager'']'
-                      message: serverName is for modes Auto and CertManager; for mode Secret it is secret.serverName
+                      message: serverName is for modes Auto and CertManager; with mode Secret, use secret.serverName
                   modelKeySecretRef:
                     properties:
                       name:
@@ -2745,12 +2746,12 @@ spec:
                 with two values'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.table)) || has(self.table) &&
                 self.table.statistics in [''Disabled'', ''Private'']'
-              message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and
-                have no noise; declare min and max, and set it to Private'
+              message: 'privacy.differentialPrivacy requires table.statistics Disabled or Private: other modes release exact
+                statistics, without noise; declare min and max for the numeric columns, and set table.statistics to Private'
             - rule: '!(has(self.table) && has(self.table.analysedRows)) || has(self.analyses)'
-              message: table.analysedRows requires analyses
+              message: table.analysedRows requires spec.analyses
             - rule: '!(has(self.derived) || has(self.where)) || has(self.table)'
-              message: derived and where require table
+              message: spec.derived and spec.where require spec.table
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || self.selection.type == ''All'''
               message: 'protocol.synchronous.overlap requires selection.type All: a learner must know that it takes part in
@@ -2758,12 +2759,12 @@ spec:
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates) && self.protocol.synchronous.lateUpdates
                 == ''NextRound'')'
-              message: 'protocol.synchronous.overlap requires lateUpdates Drop: a learner whose update counts in the next
-                round gets no task for that round'
+              message: 'protocol.synchronous.overlap requires lateUpdates Drop: each learner trains ahead for the next round,
+                but with NextRound, a late learner gets no task in that round'
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || !(self.aggregation.rule in [''Scaffold''])'
-              message: 'protocol.synchronous.overlap requires an aggregation.rule other than Scaffold: a training needs the
-                control variates of its own round'
+              message: 'protocol.synchronous.overlap requires an aggregation.rule other than Scaffold: learners would start
+                to train for a round before its control variates are known'
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || self.aggregation.serverOptimizer.type == ''None'''
               message: 'protocol.synchronous.overlap requires aggregation.serverOptimizer.type None: learners expect the model
@@ -2774,8 +2775,8 @@ spec:
                 from the same model'
             - rule: '!(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
                 == true) || !has(self.parent)'
-              message: 'protocol.synchronous.overlap requires a federation without parent: a group does not know its parent''s
-                next round'
+              message: 'protocol.synchronous.overlap requires a federation without parent: an aggregator does not know the
+                next round of its parent federation in advance'
             - rule: '!(has(self.evaluation.best) && self.evaluation.best.source == ''Evaluators'') || (self.learnerGroups.exists(g,
                 has(g.role) && g.role == ''Evaluator''))'
               message: source Evaluators in evaluation.best requires a learner group with role Evaluator
@@ -2791,8 +2792,8 @@ spec:
                 initialModel and give all groups role Evaluator
             - rule: '!((self.learnerGroups.all(g, has(g.role) && g.role == ''Evaluator''))) || !(has(self.privacy) || has(self.parent)
                 || self.topology.type == ''Swarm'' || has(self.table) && self.table.statistics == ''Only'')'
-              message: 'evaluators alone send exact metrics, and neither updates nor statistics: remove privacy, parent, topology
-                Swarm and table.statistics Only'
+              message: 'if all learner groups have role Evaluator, remove spec.privacy, spec.parent, topology.type Swarm and
+                table.statistics Only: evaluators send only exact metrics, and no updates or statistics'
             - rule: '!has(self.selection) || !has(self.selection.minLearners) || self.selection.minLearners <= (self.learnerGroups.all(g,
                 has(g.role) && g.role == ''Evaluator'') ? self.learnerGroups.map(g, has(g.maxLearners) ? g.maxLearners : has(g.replicas)
                 ? g.replicas : 1).sum() : self.learnerGroups.map(g, has(g.role) && g.role == ''Evaluator'' ? 0 : has(g.maxLearners)
@@ -2822,8 +2823,8 @@ spec:
               message: learnerGroups must not use the name 'controller', which is reserved for the controller
             - rule: self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && (!has(g.role) ||
                 g.role == 'Learner') && (!has(g.replicas) || g.replicas <= 100)))
-              message: a learner group with an aggregator must have role Learner and at most 100 replicas; external sites
-                decide for themselves, with `metisfl join --aggregate`
+              message: a learner group with an aggregator must have role Learner and at most 100 replicas, and must not be
+                external; an external site starts its own aggregator with `metisfl join --aggregate`
             - rule: '!has(self.controller.aggregatorResources) || has(self.parent)'
               message: controller.aggregatorResources requires spec.parent; set learnerGroups[].aggregator.resources instead
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || self.aggregation.rule in [''FedAvg'', ''FedStride'',
@@ -2832,14 +2833,14 @@ spec:
                 the updates of single learners, and an aggregator sends their mean'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || self.aggregation.weighting == ''TrainingExamples'''
               message: 'learnerGroups[].aggregator requires aggregation.weighting TrainingExamples: an aggregator''s update
-                counts by the examples of all its learners'
+                is weighted by the total number of its learners'' examples'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.protocol.type == ''SemiSynchronous'')'
               message: 'learnerGroups[].aggregator requires protocol Synchronous or Asynchronous: with SemiSynchronous, the
                 controller sets the number of batches of each learner'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap)
                 && self.protocol.synchronous.overlap == true)'
-              message: 'learnerGroups[].aggregator requires protocol.synchronous.overlap false: a group begins its round when
-                the parent''s version arrives'
+              message: 'learnerGroups[].aggregator requires protocol.synchronous.overlap false: an aggregator''s learners
+                cannot begin a round before the new model version arrives'
             - rule: '!((self.learnerGroups.exists(g, has(g.aggregator)))) || !(self.evaluation.localBaseline == true)'
               message: 'learnerGroups[].aggregator requires evaluation.localBaseline false: an aggregator has no data of its
                 own'
@@ -2854,8 +2855,8 @@ spec:
               message: 'learnerGroups[].aggregator requires a federation without privacy.secureAggregation.type Ckks: an aggregator''s
                 controller must read the models'
             - rule: '!(self.controller.expose.type in [''Ingress'', ''Gateway''] && self.security.tls.mode == ''Disabled'')'
-              message: 'controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not
-                be Disabled'
+              message: 'if controller.expose.type is Ingress or Gateway, security.tls.mode must not be Disabled: these types
+                route by the TLS server name'
             - rule: self.learnerGroups.all(g, (!has(g.env) || g.env.all(e, !e.name.startsWith('METISFL_')))) && (!has(self.controller)
                 || (!has(self.controller.env) || self.controller.env.all(e, !e.name.startsWith('METISFL_'))))
               message: 'env must not set variables that begin with METISFL_: these names are reserved'
@@ -2880,7 +2881,8 @@ spec:
                 - 1) && (!has(self.selection.roundRobin) || self.selection.roundRobin.learners >= needed) && (!has(self.selection.powerOfChoice)
                 || self.selection.powerOfChoice.learners >= needed) && (!has(self.selection.custom) || self.selection.custom.learners
                 >= needed))'
-              message: 'aggregation.custom.minUpdates is more than a round can have: add learners, or select more of them'
+              message: 'aggregation.custom.minUpdates must not exceed the number of learners in a round: add learners, or
+                select more of them'
             - rule: '[self.aggregation.rule == ''Krum'' ? 2 * (has(self.aggregation.krum) ? self.aggregation.krum.byzantine
                 : 1) + 3 : self.aggregation.rule == ''MultiKrum'' ? 2 * (has(self.aggregation.multiKrum) ? self.aggregation.multiKrum.byzantine
                 : 1) + 3 : self.aggregation.rule == ''Bulyan'' ? 4 * (has(self.aggregation.bulyan) ? self.aggregation.bulyan.byzantine
@@ -2897,15 +2899,16 @@ spec:
                 are differences to a model that is no longer available in the next round'
             - rule: '!(self.protocol.type == ''Asynchronous'' && !(has(self.protocol.asynchronous) && has(self.protocol.asynchronous.bufferSize)
                 && double(self.protocol.asynchronous.bufferSize) > 1.0)) || self.transport.codec == ''Float32'''
-              message: 'protocol Asynchronous with bufferSize 1 requires transport.codec Float32: it mixes whole models, and
-                other codecs send differences; to use another codec, set bufferSize to 2 or more'
+              message: 'protocol Asynchronous with bufferSize 1 requires transport.codec Float32: the controller mixes each
+                learner''s whole model into the global model, and other codecs send differences; to use another codec, set
+                bufferSize to 2 or more'
             - rule: '!(self.protocol.type == ''Asynchronous'' && self.aggregation.deterministic == true)'
               message: 'aggregation.deterministic requires a protocol with rounds: with protocol Asynchronous, a version depends
                 on the order in which updates arrive'
             - rule: '!(self.protocol.type == ''Asynchronous'') || self.aggregation.rule in [''FedAvg'', ''FedStride'', ''FedNova'',
                 ''FedRec'']'
-              message: 'protocol Asynchronous requires aggregation.rule FedAvg, FedStride, FedNova, FedRec: other rules compare
-                updates of a round, which were all trained from the same version'
+              message: 'protocol Asynchronous requires aggregation.rule FedAvg, FedStride, FedNova or FedRec: other rules
+                need a round of updates that were all trained from the same version'
             - rule: '!(self.protocol.type == ''Asynchronous'' && self.aggregation.rule == ''FedRec'' && has(self.protocol.asynchronous)
                 && has(self.protocol.asynchronous.bufferSize) && double(self.protocol.asynchronous.bufferSize) > 1.0)'
               message: 'aggregation.rule FedRec with protocol Asynchronous requires bufferSize 1: it stores whole models,
@@ -2927,8 +2930,8 @@ spec:
                 valid in the round in which they were computed'
             - rule: '!(self.protocol.type == ''SemiSynchronous'') || !has(self.training.steps) && !(has(self.training.epochs)
                 && double(self.training.epochs) > 1.0)'
-              message: 'protocol SemiSynchronous sets how much each learner trains: remove training.steps, and training.epochs
-                unless it is 1'
+              message: 'protocol SemiSynchronous sets how much each learner trains: remove training.steps, and either remove
+                training.epochs or set it to 1'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
                 && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.protocol.type == ''Asynchronous'')'
               message: 'privacy.secureAggregation.type Masks requires protocol Synchronous or SemiSynchronous: masks cancel
@@ -2946,13 +2949,13 @@ spec:
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
                 && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.aggregation.weighting == ''CompletedBatches'')'
               message: 'privacy.secureAggregation.type Masks requires aggregation.weighting TrainingExamples or Participants:
-                learners weight their updates themselves, and the largest weight must be known before they are trained'
+                learners weight their updates themselves, and the largest weight must be known before training starts'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || self.aggregation.keepUpdates == 0'
               message: 'privacy.secureAggregation requires aggregation.keepUpdates 0: the controller cannot read the updates'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
                 && self.privacy.secureAggregation.type == ''Ckks'')) || !(self.transport.codec == ''TopK'')'
               message: 'privacy.secureAggregation.type Masks requires a transport.codec other than TopK: masks cancel out
-                only if all learners send the same values'
+                only if all learners send values for the same parameters'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.exists(g, has(g.aggregator)))
                 && ((self.learnerGroups.all(g, (has(g.role) && g.role == ''Evaluator'') || (has(g.aggregator) && g.aggregator.learners
                 >= self.privacy.secureAggregation.minContributors)))) || !((self.learnerGroups.exists(g, has(g.aggregator))))
@@ -2969,8 +2972,8 @@ spec:
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation)) || (self.learnerGroups.map(g, has(g.role)
                 && g.role == ''Evaluator'' ? 0 : has(g.maxLearners) ? g.maxLearners : has(g.replicas) ? g.replicas : 1).sum()
                 <= 1000)'
-              message: 'privacy.secureAggregation requires at most 1000 learners: with masks, each receives the keys of all
-                others in every round; with CKKS, larger sums would not be exact'
+              message: 'privacy.secureAggregation requires at most 1000 learners: with masks, each learner receives the keys
+                of all others in every round; with CKKS, larger sums would not be exact'
             - rule: '!(self.topology.type == ''Swarm'') || !(self.protocol.type == ''Asynchronous'')'
               message: 'topology Swarm requires protocol Synchronous or SemiSynchronous: a learner merges the updates of one
                 round'
@@ -2995,8 +2998,8 @@ spec:
               message: 'topology Swarm requires privacy.differentialPrivacy.unit Example or Person: with unit Learner, the
                 controller clips the updates and adds the noise'
             - rule: '!(self.topology.type == ''Swarm'') || !has(self.parent)'
-              message: 'topology Swarm requires a federation without parent: the controller of a group must read the models
-                that it exchanges with its parent'
+              message: 'topology Swarm requires a federation without parent: an aggregator''s controller must read the models
+                that it exchanges with its parent federation'
             - rule: '!(self.topology.type == ''Swarm'') || (!has(self.topology.swarm) || !has(self.topology.swarm.mergeGroups)
                 || self.topology.swarm.mergeGroups.all(name, self.learnerGroups.exists(g, g.name == name && (!has(g.role)
                 || g.role == ''Learner''))))'
@@ -3032,34 +3035,34 @@ spec:
               message: 'privacy.secureAggregation.type Ckks requires the default clippingRange: only masks clip values'
             - rule: '!(has(self.privacy) && has(self.privacy.secureAggregation) && self.privacy.secureAggregation.type ==
                 ''Ckks'') || !has(self.parent)'
-              message: 'privacy.secureAggregation.type Ckks requires a federation without parent: the controller of a group
-                must read the models that it exchanges with its parent'
+              message: 'privacy.secureAggregation.type Ckks requires a federation without parent: an aggregator''s controller
+                must read the models that it exchanges with its parent federation'
             - rule: '!has(self.security.modelKeySecretRef) || has(self.privacy) && has(self.privacy.secureAggregation) &&
                 self.privacy.secureAggregation.type == ''Ckks'' || self.topology.type == ''Swarm'''
               message: 'security.modelKeySecretRef requires privacy.secureAggregation.type Ckks or topology.type Swarm: a
                 key alone encrypts nothing'
             - rule: '!(has(self.security.modelKeySecretRef) && has(self.output) && has(self.output.secretRef) && (self.output.secretRef.name
                 == self.security.modelKeySecretRef.name))'
-              message: 'security.modelKeySecretRef and output.secretRef must name different Secrets: the controller gets the
-                latter'
+              message: 'security.modelKeySecretRef and output.secretRef must name different Secrets: the controller can read
+                the latter, and must not have the model key'
             - rule: '!(has(self.security.modelKeySecretRef) && has(self.tracking) && has(self.tracking.mlflow) && has(self.tracking.mlflow.secretRef)
                 && (self.tracking.mlflow.secretRef.name == self.security.modelKeySecretRef.name))'
               message: 'security.modelKeySecretRef and tracking.mlflow.secretRef must name different Secrets: the controller
-                gets the latter'
+                can read the latter, and must not have the model key'
             - rule: '!(has(self.table) && self.table.statistics == ''Private'') || has(self.privacy) && has(self.privacy.differentialPrivacy)
                 && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
                 ''Learner'')'
               message: table.statistics Private requires privacy.differentialPrivacy, with a unit other than Learner
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Person'') || !(has(self.table) && self.table.statistics == ''Private'') || has(self.table) && has(self.table.person)'
-              message: 'privacy.differentialPrivacy with unit Person requires table.person for table.statistics Private: the
-                statistics are collected before the learner''s code can name the persons'
+              message: 'if privacy.differentialPrivacy.unit is Person and table.statistics is Private, table.person must be
+                set: the statistics are collected before the learner''s code can say which person each row belongs to'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || has(self.privacy) && has(self.privacy.differentialPrivacy)
                 && !(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit ==
                 ''Learner'')'
-              message: 'privacy.differentialPrivacy.metrics Private requires a unit other than Learner: the noise hides one
-                example or person in a learner''s histogram'
+              message: 'privacy.differentialPrivacy.metrics Private requires a unit other than Learner: the noise in private
+                metrics hides one example or person, not a whole learner'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || !((self.learnerGroups.exists(g, has(g.role)
                 && g.role == ''Evaluator'')))'
@@ -3067,32 +3070,34 @@ spec:
                 metrics of evaluators are exact'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || !(self.selection.type == ''PowerOfChoice'')'
-              message: 'privacy.differentialPrivacy.metrics Private requires a selection other than PowerOfChoice: learners
-                send no metrics of their own'
+              message: 'privacy.differentialPrivacy.metrics Private requires a selection other than PowerOfChoice: that selection
+                ranks learners by their individual metrics, which they do not send in this mode'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.metrics)
                 && self.privacy.differentialPrivacy.metrics == ''Private'') || !(has(self.termination.targetMetric) || has(self.termination.plateau))
                 || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.evaluatedVersions)
                 && double(self.privacy.differentialPrivacy.evaluatedVersions) > 1.0'
-              message: 'privacy.differentialPrivacy.metrics Private requires evaluatedVersions above 1 for termination.targetMetric
-                and plateau: otherwise, only the last version has metrics'
+              message: 'privacy.differentialPrivacy.metrics Private requires evaluatedVersions above 1 if termination.targetMetric
+                or termination.plateau is set: otherwise, only the last version has metrics'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Example'') || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.noiseMultiplier)
                 || self.protocol.type == ''Synchronous'''
               message: 'privacy.differentialPrivacy with unit Example requires noiseMultiplier, or protocol Synchronous: with
-                other protocols, the number of steps is not known in advance'
+                other protocols, the noise cannot be derived from the privacy budget, because the number of steps is not known
+                in advance'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Person'') || has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.noiseMultiplier)
                 || self.protocol.type == ''Synchronous'''
               message: 'privacy.differentialPrivacy with unit Person requires noiseMultiplier, or protocol Synchronous: with
-                other protocols, the number of steps is not known in advance'
+                other protocols, the noise cannot be derived from the privacy budget, because the number of steps is not known
+                in advance'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Example'') || !(self.evaluation.localBaseline == true)'
               message: 'privacy.differentialPrivacy with unit Example requires evaluation.localBaseline false: the baseline
-                is a second training on the same examples'
+                would train on the same examples again, and so spend more of the privacy budget'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Person'') || !(self.evaluation.localBaseline == true)'
               message: 'privacy.differentialPrivacy with unit Person requires evaluation.localBaseline false: the baseline
-                is a second training on the same examples'
+                would train on the same examples again, and so spend more of the privacy budget'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
                 || has(self.privacy) && has(self.privacy.secureAggregation) && !(has(self.privacy) && has(self.privacy.secureAggregation)
                 && self.privacy.secureAggregation.type == ''Ckks'') && has(self.privacy) && has(self.privacy.differentialPrivacy)
@@ -3103,9 +3108,9 @@ spec:
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
                 || !(has(self.privacy) && has(self.privacy.secureAggregation)) || ([self.privacy.differentialPrivacy.sharedNoise.colluders].all(c,
                 c + 2 <= self.privacy.secureAggregation.minContributors && (5 * c <= 50 || 5 * c <= self.privacy.secureAggregation.minContributors)))'
-              message: 'privacy.differentialPrivacy.sharedNoise requires at most minContributors - 2 colluders, and more than
-                10 only up to a fifth of minContributors: at least two learners must share the noise, and the masks of large
-                rounds withstand no more colluders'
+              message: 'privacy.differentialPrivacy.sharedNoise requires at most minContributors - 2 colluders, and also at
+                most 10 or a fifth of minContributors, whichever is larger: at least two learners that do not collude must
+                share the noise, and in large rounds, the masks do not protect against more colluders'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
                 || has(self.training.steps) && self.training.steps == 1 && !(double(self.training.proximalMu) > 0.0) && self.protocol.type
                 == ''Synchronous'' && !(has(self.protocol.synchronous) && has(self.protocol.synchronous.overlap) && self.protocol.synchronous.overlap
@@ -3118,8 +3123,8 @@ spec:
                 without aggregation.clipNorm: the shares only add up to the whole noise if they are neither weighted nor clipped'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && has(self.privacy.differentialPrivacy.sharedNoise))
                 || !has(self.parent)'
-              message: 'privacy.differentialPrivacy.sharedNoise requires a federation without parent: all shares must be in
-                one masked sum'
+              message: 'privacy.differentialPrivacy.sharedNoise requires a federation without parent: all shares of the noise
+                must be in one masked sum'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || self.selection.type == ''Poisson'''
               message: 'privacy.differentialPrivacy with unit Learner requires selection.type Poisson: the accountant assumes
@@ -3132,13 +3137,13 @@ spec:
                 && double(self.protocol.synchronous.overSelect) > 0.0) && !(has(self.protocol.synchronous) && has(self.protocol.synchronous.lateUpdates)
                 && self.protocol.synchronous.lateUpdates == ''NextRound'')'
               message: 'privacy.differentialPrivacy with unit Learner requires protocol Synchronous without overSelect and
-                late updates: one learner must not decide whether another one counts'
+                late updates: one learner''s participation must not affect whether another learner''s update is used'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || self.aggregation.rule == ''FedAvg'' && self.aggregation.weighting == ''Participants'' &&
                 !has(self.aggregation.clipNorm) && self.aggregation.keepUpdates == 0'
               message: 'privacy.differentialPrivacy with unit Learner requires aggregation.rule FedAvg and weighting Participants,
-                without aggregation.clipNorm and keepUpdates: the noise hides one update of privacy.differentialPrivacy.clipNorm
-                in a sum with equal weights'
+                without aggregation.clipNorm and keepUpdates: the noise is calibrated for a sum of equally weighted updates,
+                each clipped to privacy.differentialPrivacy.clipNorm'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Learner'') || !(has(self.privacy) && has(self.privacy.secureAggregation))'
               message: 'privacy.differentialPrivacy with unit Learner requires a federation without secureAggregation: the
@@ -3147,73 +3152,75 @@ spec:
                 == ''Learner'') || (!(self.evaluation.localBaseline == true) && (!has(self.termination.targetMetric) || has(self.termination.targetMetric)
                 && self.termination.targetMetric.source == ''Evaluators'')) && (!has(self.termination.plateau) || has(self.termination.plateau)
                 && self.termination.plateau.source == ''Evaluators'')'
-              message: 'privacy.differentialPrivacy with unit Learner requires source Evaluators in targetMetric and plateau,
-                and no localBaseline: learners evaluate only the last version, because their metrics would name the participants'
+              message: 'privacy.differentialPrivacy with unit Learner requires source Evaluators in termination.targetMetric
+                and termination.plateau, and no localBaseline: learners that train evaluate only the last version, because
+                metrics from each round would reveal who took part in it'
             - rule: has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == 'metisfl_learner.script.learner:ScriptLearner')
-              message: set either learner.entrypoint, the class of your learner, or learner.command, which starts your script,
-                or analyses
+              message: set exactly one of learner.entrypoint (to train with a class), learner.command (to train with a script)
+                and spec.analyses (to analyse a table)
             - rule: '!(has(self.learner.command) && has(self.learner.sameCode) && self.learner.sameCode == true)'
               message: 'learner.command cannot be combined with learner.sameCode: the files that a script uses are not known'
             - rule: '!(has(self.learner.command) && self.evaluation.localBaseline == true)'
-              message: 'learner.command cannot be combined with evaluation.localBaseline: it would start the script twice'
+              message: 'learner.command cannot be combined with evaluation.localBaseline: training the baseline would start
+                the script twice'
             - rule: '!(has(self.learner.command) && has(self.table))'
-              message: 'learner.command cannot be combined with table: only a class can read it'
+              message: 'learner.command cannot be combined with table: only a learner class can read the data that spec.table
+                describes'
             - rule: '!(has(self.learner.command) && double(self.training.proximalMu) > 0.0)'
-              message: 'learner.command cannot be combined with training.proximalMu: it changes each step of training, and
-                a script has its own loop'
+              message: 'learner.command cannot be combined with training.proximalMu: that setting changes each step of training,
+                but a script has its own loop'
             - rule: '!(has(self.learner.command) && self.aggregation.rule == ''Scaffold'')'
-              message: 'learner.command cannot be combined with aggregation.rule Scaffold: it changes each step of training,
-                and a script has its own loop'
+              message: 'learner.command cannot be combined with aggregation.rule Scaffold: that setting changes each step
+                of training, but a script has its own loop'
             - rule: '!(has(self.learner.command) && has(self.privacy) && has(self.privacy.differentialPrivacy) && !(has(self.privacy)
                 && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit == ''Learner''))'
-              message: 'learner.command cannot be combined with privacy.differentialPrivacy with unit Example or Person: it
-                changes each step of training, and a script has its own loop'
+              message: 'learner.command cannot be combined with privacy.differentialPrivacy with unit Example or Person: that
+                setting changes each step of training, but a script has its own loop'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Table'' || (!has(a.baseline) && !has(a.entrypoint)
                 && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity) && !has(a.learningRate)
                 && !has(a.maxDepth) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.time)
                 && !has(a.timeStep) && !has(a.times) && !has(a.trees)))'
-              message: an analysis of type Table may have by, columns, medians, weights; and has no fields of other types
+              message: 'an analysis of type Table may have only these optional fields: by, columns, medians, weights'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Glm'' || (has(a.family) && has(a.outcome) &&
                 has(a.terms) && !has(a.baseline) && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.event) &&
                 !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.parameters) && !has(a.time) && !has(a.timeStep)
                 && !has(a.times) && !has(a.trees)))'
-              message: an analysis of type Glm needs family, outcome, terms; may have exposure, errors, sites, heterogeneity,
-                weights; and has no fields of other types
+              message: 'an analysis of type Glm needs family, outcome, terms, and may have only these optional fields: exposure,
+                errors, sites, heterogeneity, weights'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''KaplanMeier'' || (has(a.time) && has(a.event)
                 && !has(a.baseline) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.exposure) && !has(a.family)
                 && !has(a.heterogeneity) && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome)
                 && !has(a.parameters) && !has(a.sites) && !has(a.terms) && !has(a.trees)))'
-              message: an analysis of type KaplanMeier needs time, event; may have by, timeStep, times, weights; and has no
-                fields of other types
+              message: 'an analysis of type KaplanMeier needs time, event, and may have only these optional fields: by, timeStep,
+                times, weights'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Cox'' || (has(a.time) && has(a.event) && has(a.terms)
                 && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.exposure) && !has(a.family) && !has(a.learningRate)
                 && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.parameters) && !has(a.sites) && !has(a.timeStep)
                 && !has(a.times) && !has(a.trees)))'
-              message: an analysis of type Cox needs time, event, terms; may have errors, heterogeneity, weights, baseline;
-                and has no fields of other types
+              message: 'an analysis of type Cox needs time, event, terms, and may have only these optional fields: errors,
+                heterogeneity, weights, baseline'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || (has(a.outcome) && !has(a.baseline)
                 && !has(a.by) && !has(a.columns) && !has(a.entrypoint) && !has(a.errors) && !has(a.event) && !has(a.exposure)
                 && !has(a.heterogeneity) && !has(a.medians) && !has(a.parameters) && !has(a.sites) && !has(a.time) && !has(a.timeStep)
                 && !has(a.times) && !has(a.weights)))'
-              message: an analysis of type BoostedTrees needs outcome; may have family, terms, trees, maxDepth, learningRate;
-                and has no fields of other types
+              message: 'an analysis of type BoostedTrees needs outcome, and may have only these optional fields: family, terms,
+                trees, maxDepth, learningRate'
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''Custom'' || (has(a.entrypoint) && !has(a.baseline)
                 && !has(a.by) && !has(a.errors) && !has(a.event) && !has(a.exposure) && !has(a.family) && !has(a.heterogeneity)
                 && !has(a.learningRate) && !has(a.maxDepth) && !has(a.medians) && !has(a.outcome) && !has(a.sites) && !has(a.terms)
                 && !has(a.time) && !has(a.timeStep) && !has(a.times) && !has(a.trees) && !has(a.weights)))'
-              message: an analysis of type Custom needs entrypoint; may have columns, parameters; and has no fields of other
-                types
+              message: 'an analysis of type Custom needs entrypoint, and may have only these optional fields: columns, parameters'
             - rule: '!has(self.analyses) || self.analyses.all(a, !has(a.exposure) || (has(a.family) && a.family == ''Poisson''))'
               message: an analysis with exposure requires family Poisson
             - rule: '!has(self.analyses) || self.analyses.all(a, a.type != ''BoostedTrees'' || !has(a.family) || a.family
                 != ''Poisson'')'
               message: the family of an analysis of type BoostedTrees is Binomial or Gaussian
             - rule: '!has(self.analyses) || has(self.table)'
-              message: analyses require table, which declares their columns
+              message: analyses require spec.table, which declares the columns that they use
             - rule: '!(has(self.analyses) && (has(self.learner.command) || !(has(self.parent) || self.learner.entrypoint in
                 [''metisfl_learner.script.learner:ScriptLearner'', ''metisfl_learner.adapters.statistics:StatisticsLearner''])))'
-              message: 'analyses cannot be combined with learner.entrypoint or learner.command: a federation either analyses
-                or trains'
+              message: 'analyses cannot be combined with learner.entrypoint or learner.command: a federation either runs analyses
+                or trains a model'
             - rule: '!(has(self.analyses) && has(self.table) && self.table.statistics == ''Only'')'
               message: 'analyses cannot be combined with table.statistics Only: use an analysis of type Table, or another
                 federation'
@@ -3225,18 +3232,18 @@ spec:
                 privacy.secureAggregation of type Masks'
             - rule: '!(has(self.analyses) && (!(self.initialModel.from == ''FirstLearner'') || has(self.tracking) || (self.learnerGroups.exists(g,
                 has(g.role) && g.role == ''Evaluator''))))'
-              message: 'analyses cannot be combined with initialModel, tracking or groups of role Evaluator: there are no
-                versions of a model'
+              message: 'analyses cannot be combined with initialModel, tracking or groups of role Evaluator: these settings
+                need model versions, which analyses do not produce'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Example'') || (self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
                 && g.role == ''Evaluator'')))'
               message: 'privacy.differentialPrivacy with unit Example requires storage in each learner group that trains in
-                pods: a new pod must know what its predecessor has spent; add `storage: {}`'
+                pods: a new pod must know how much of the privacy budget its predecessor has spent; add `storage: {}`'
             - rule: '!(has(self.privacy) && has(self.privacy.differentialPrivacy) && self.privacy.differentialPrivacy.unit
                 == ''Person'') || (self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || (has(g.role)
                 && g.role == ''Evaluator'')))'
               message: 'privacy.differentialPrivacy with unit Person requires storage in each learner group that trains in
-                pods: a new pod must know what its predecessor has spent; add `storage: {}`'
+                pods: a new pod must know how much of the privacy budget its predecessor has spent; add `storage: {}`'
             - rule: has(self.managedBy) == has(oldSelf.managedBy) && (!has(self.managedBy) || self.managedBy == oldSelf.managedBy)
               message: managedBy is fixed when the federation is created; to change it, create another federation
             - rule: has(self.initialModel) == has(oldSelf.initialModel) && (!has(self.initialModel) || self.initialModel ==

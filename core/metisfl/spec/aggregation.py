@@ -179,7 +179,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     Constraint(
         path=("spec",),
-        message="aggregation.custom.minUpdates is more than a round can have: add learners, or select more of them",
+        message="aggregation.custom.minUpdates must not exceed the number of learners in a round: add learners, or "
+        "select more of them",
         holds=_custom_rule_has_enough_learners,
         cel="!has(self.aggregation.custom) || "
         f"[self.aggregation.custom.minUpdates].all(needed, {participants.SUFFICE})",

@@ -81,7 +81,7 @@ _REQUIREMENTS = (
     ),
     _Requirement(
         "aggregation.weighting TrainingExamples",
-        "an aggregator's update counts by the examples of all its learners",
+        "an aggregator's update is weighted by the total number of its learners' examples",
         equals("aggregation.weighting", Weighting.TRAINING_EXAMPLES),
     ),
     _Requirement(
@@ -90,7 +90,9 @@ _REQUIREMENTS = (
         ~SEMI_SYNCHRONOUS,
     ),
     _Requirement(
-        "protocol.synchronous.overlap false", "a group begins its round when the parent's version arrives", ~OVERLAP
+        "protocol.synchronous.overlap false",
+        "an aggregator's learners cannot begin a round before the new model version arrives",
+        ~OVERLAP,
     ),
     _Requirement("evaluation.localBaseline false", "an aggregator has no data of its own", ~LOCAL_BASELINE),
     _Requirement(
@@ -149,7 +151,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec",),
         message="a learner group with an aggregator must have role Learner and at most "
-        f"{MAX_AGGREGATORS} replicas; external sites decide for themselves, with `metisfl join --aggregate`",
+        f"{MAX_AGGREGATORS} replicas, and must not be external; an external site starts its own aggregator with "
+        "`metisfl join --aggregate`",
         holds=_groups_can_have_one,
         cel="self.learnerGroups.all(g, !has(g.aggregator) || ((!has(g.external) || !g.external) && "
         f"(!has(g.role) || g.role == 'Learner') && (!has(g.replicas) || g.replicas <= {MAX_AGGREGATORS})))",

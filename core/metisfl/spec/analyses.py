@@ -357,11 +357,11 @@ def _fields_fit(kind: AnalysisType) -> Constraint:
         entries = (entry for entry in spec.get("analyses", ()) if entry["type"] == kind)
         return all(entry.keys() >= set(required) and entry.keys().isdisjoint(others) for entry in entries)
 
-    needs = [f"needs {', '.join(required)}"] * bool(required) + [f"may have {', '.join(optional)}"] * bool(optional)
+    needs = f"needs {', '.join(required)}, and " if required else ""
     tests = [f"has(a.{field})" for field in required] + [f"!has(a.{field})" for field in others]
     return Constraint(
         path=("spec",),
-        message=f"an analysis of type {kind} {'; '.join(needs)}; and has no fields of other types",
+        message=f"an analysis of type {kind} {needs}may have only these optional fields: {', '.join(optional)}",
         holds=holds,
         cel=f"!has(self.analyses) || self.analyses.all(a, a.type != '{kind}' || ({' && '.join(tests)}))",
     )

@@ -44,8 +44,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         (ASYNCHRONOUS & ~_BUFFERED).implies(FLOAT32),
-        "protocol Asynchronous with bufferSize 1 requires transport.codec Float32: it mixes whole models, "
-        "and other codecs send differences; to use another codec, set bufferSize to 2 or more",
+        "protocol Asynchronous with bufferSize 1 requires transport.codec Float32: the controller mixes each "
+        "learner's whole model into the global model, and other codecs send differences; to use another codec, "
+        "set bufferSize to 2 or more",
     ),
     require(
         ~(ASYNCHRONOUS & equals("aggregation.deterministic", True)),
@@ -54,8 +55,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ASYNCHRONOUS.implies(one_of("aggregation.rule", _WITHOUT_ROUNDS)),
-        f"protocol Asynchronous requires aggregation.rule {', '.join(_WITHOUT_ROUNDS)}: other rules compare "
-        "updates of a round, which were all trained from the same version",
+        f"protocol Asynchronous requires aggregation.rule {', '.join(_WITHOUT_ROUNDS[:-1])} or {_WITHOUT_ROUNDS[-1]}: "
+        "other rules need a round of updates that were all trained from the same version",
     ),
     *(
         require(
@@ -79,7 +80,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     *(constraint for rule in _CONTROL_VARIATES for constraint in _with_control_variates(rule)),
     require(
         SEMI_SYNCHRONOUS.implies(~has("training.steps") & ~above("training.epochs", 1)),
-        "protocol SemiSynchronous sets how much each learner trains: remove training.steps, and "
-        "training.epochs unless it is 1",
+        "protocol SemiSynchronous sets how much each learner trains: remove training.steps, and either remove "
+        "training.epochs or set it to 1",
     ),
 )

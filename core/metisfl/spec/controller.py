@@ -76,8 +76,8 @@ class ControllerSpec(PodOptions):
 CONSTRAINTS: tuple[Constraint, ...] = (
     require(
         ~(has("existingClaim") & (equals("retain", True) | has("storageClassName"))),
-        "existingClaim cannot be combined with storageClassName, as the claim has one, or with retain, as it "
-        "is never deleted",
+        "existingClaim cannot be combined with storageClassName or retain: an existing claim already has a storage "
+        "class, and is never deleted",
         ("spec", "controller", "storage"),
     ),
 )

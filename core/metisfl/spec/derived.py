@@ -259,5 +259,5 @@ def _validated(model: type[_Model], field: str, fields: Mapping[str, Any]) -> _M
 
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    require((has("derived") | has("where")).implies(has("table")), "derived and where require table"),
+    require((has("derived") | has("where")).implies(has("table")), "spec.derived and spec.where require spec.table"),
 )

@@ -64,10 +64,10 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         _PRIVATE_STATISTICS.implies(NOISE_AT_LEARNERS),
         "table.statistics Private requires privacy.differentialPrivacy, with a unit other than Learner",
     ),
-    _UNITS[PrivacyUnit.PERSON].requires(
-        "table.person for table.statistics Private",
-        "the statistics are collected before the learner's code can name the persons",
-        _PRIVATE_STATISTICS.implies(has("table.person")),
+    require(
+        _UNITS[PrivacyUnit.PERSON].chosen.implies(_PRIVATE_STATISTICS.implies(has("table.person"))),
+        f"if {_FIELD}.unit is Person and table.statistics is Private, table.person must be set: the statistics are "
+        "collected before the learner's code can say which person each row belongs to",
     ),
     require(
         has("evaluatedVersions").implies(equals("metrics", MetricsMode.PRIVATE)),
@@ -75,28 +75,33 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         ("spec", "privacy", "differentialPrivacy"),
     ),
     _PRIVATE_METRICS.requires(
-        "a unit other than Learner", "the noise hides one example or person in a learner's histogram", NOISE_AT_LEARNERS
+        "a unit other than Learner",
+        "the noise in private metrics hides one example or person, not a whole learner",
+        NOISE_AT_LEARNERS,
     ),
     _PRIVATE_METRICS.requires(
         "that no learner group has role Evaluator", "the metrics of evaluators are exact", ~HAS_EVALUATORS
     ),
     _PRIVATE_METRICS.requires(
         "a selection other than PowerOfChoice",
-        "learners send no metrics of their own",
+        "that selection ranks learners by their individual metrics, which they do not send in this mode",
         ~equals("selection.type", SelectionType.POWER_OF_CHOICE),
     ),
     _PRIVATE_METRICS.requires(
-        "evaluatedVersions above 1 for termination.targetMetric and plateau",
+        "evaluatedVersions above 1 if termination.targetMetric or termination.plateau is set",
         "otherwise, only the last version has metrics",
         ENDS_BY_METRIC.implies(above(f"{_FIELD}.evaluatedVersions", 1)),
     ),
     *_learners_require(
         "noiseMultiplier, or protocol Synchronous",
-        "with other protocols, the number of steps is not known in advance",
+        "with other protocols, the noise cannot be derived from the privacy budget, because the number of steps is "
+        "not known in advance",
         has(f"{_FIELD}.noiseMultiplier") | _SYNCHRONOUS,
     ),
     *_learners_require(
-        "evaluation.localBaseline false", "the baseline is a second training on the same examples", ~LOCAL_BASELINE
+        "evaluation.localBaseline false",
+        "the baseline would train on the same examples again, and so spend more of the privacy budget",
+        ~LOCAL_BASELINE,
     ),
     _SHARED.requires(
         "secureAggregation with type Masks, and unit Example or Person",
@@ -104,9 +109,10 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         SECURE_AGGREGATION & ~CKKS & NOISE_AT_LEARNERS,
     ),
     _SHARED.requires(
-        f"at most minContributors - 2 colluders, and more than {LARGEST_COMPLETE // 5} only up to a fifth of "
-        "minContributors",
-        "at least two learners must share the noise, and the masks of large rounds withstand no more colluders",
+        f"at most minContributors - 2 colluders, and also at most {LARGEST_COMPLETE // 5} or a fifth of "
+        "minContributors, whichever is larger",
+        "at least two learners that do not collude must share the noise, and in large rounds, the masks do not "
+        "protect against more colluders",
         SECURE_AGGREGATION.implies(_WITHSTANDS_COLLUDERS),
     ),
     _SHARED.requires(
@@ -123,7 +129,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _SHARED.requires(
         "a federation without parent",
-        "all shares must be in one masked sum",
+        "all shares of the noise must be in one masked sum",
         ~has("parent"),
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
@@ -137,12 +143,13 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
         "protocol Synchronous without overSelect and late updates",
-        "one learner must not decide whether another one counts",
+        "one learner's participation must not affect whether another learner's update is used",
         _SYNCHRONOUS & ~above("protocol.synchronous.overSelect", 0) & ~LATE_UPDATES,
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
         "aggregation.rule FedAvg and weighting Participants, without aggregation.clipNorm and keepUpdates",
-        "the noise hides one update of privacy.differentialPrivacy.clipNorm in a sum with equal weights",
+        "the noise is calibrated for a sum of equally weighted updates, each clipped to "
+        "privacy.differentialPrivacy.clipNorm",
         equals("aggregation.rule", AggregationRule.FED_AVG)
         & equals("aggregation.weighting", Weighting.PARTICIPANTS)
         & ~has("aggregation.clipNorm")
@@ -152,8 +159,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "a federation without secureAggregation", "the controller clips each update", ~SECURE_AGGREGATION
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
-        "source Evaluators in targetMetric and plateau, and no localBaseline",
-        "learners evaluate only the last version, because their metrics would name the participants",
+        "source Evaluators in termination.targetMetric and termination.plateau, and no localBaseline",
+        "learners that train evaluate only the last version, because metrics from each round would reveal who took "
+        "part in it",
         ~LOCAL_BASELINE & _by_evaluators("termination.targetMetric") & _by_evaluators("termination.plateau"),
     ),
 )
@@ -161,7 +169,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
 CLUSTER_CONSTRAINTS: tuple[Constraint, ...] = (
     *_learners_require(
         "storage in each learner group that trains in pods",
-        "a new pod must know what its predecessor has spent; add `storage: {}`",
+        "a new pod must know how much of the privacy budget its predecessor has spent; add `storage: {}`",
         twins(
             lambda spec: all(map(_keeps_its_state, spec["learnerGroups"])),
             "self.learnerGroups.all(g, has(g.storage) || (has(g.external) && g.external) || "

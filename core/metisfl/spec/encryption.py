@@ -25,7 +25,8 @@ def _is_not_key_secret(path: str) -> Constraint:
     )
     return require(
         ~(has(_KEY_SECRET) & has(path) & same_name),
-        f"{_KEY_SECRET} and {path} must name different Secrets: the controller gets the latter",
+        f"{_KEY_SECRET} and {path} must name different Secrets: the controller can read the latter, and must not have "
+        "the model key",
     )
 
 
@@ -56,7 +57,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _CKKS.requires(
         "a federation without parent",
-        "the controller of a group must read the models that it exchanges with its parent",
+        "an aggregator's controller must read the models that it exchanges with its parent federation",
         ~has("parent"),
     ),
     require(

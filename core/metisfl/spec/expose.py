@@ -113,7 +113,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ~(one_of("controller.expose.type", ("Ingress", "Gateway")) & equals("security.tls.mode", "Disabled")),
-        "controller.expose.type Ingress and Gateway route by the TLS server name: security.tls.mode must not "
-        "be Disabled",
+        "if controller.expose.type is Ingress or Gateway, security.tls.mode must not be Disabled: these types route "
+        "by the TLS server name",
     ),
 )

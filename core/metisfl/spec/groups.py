@@ -232,8 +232,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     require(
         ~twins(only_evaluators, ONLY_EVALUATORS)
         | ~(has("privacy") | has("parent") | equals("topology.type", "Swarm") | equals("table.statistics", "Only")),
-        "evaluators alone send exact metrics, and neither updates nor statistics: remove privacy, parent, "
-        "topology Swarm and table.statistics Only",
+        "if all learner groups have role Evaluator, remove spec.privacy, spec.parent, topology.type Swarm and "
+        "table.statistics Only: evaluators send only exact metrics, and no updates or statistics",
     ),
     Constraint(
         path=("spec",),

@@ -60,14 +60,15 @@ CONSTRAINTS: tuple[Constraint, ...] = (
             "url": InitialModelSource.URL,
             "federation": InitialModelSource.FEDERATION,
         },
-        "set file with from: File, url with from: Url, federation with from: Federation, and none of them otherwise",
+        "if initialModel.from is File, Url or Federation, the field of the same name (file, url or federation) must "
+        "be set; the fields for other sources are not allowed",
         selector="from",
         required=True,
     ),
     only_for(
         _PATH,
         {"sha256": (InitialModelSource.FILE, InitialModelSource.URL)},
-        "sha256 is for from: File and from: Url only",
+        "sha256 is allowed only if initialModel.from is File or Url",
         selector="from",
     ),
     require(has("url").implies(has("sha256")), "a url requires the sha256 of its file", _PATH),

@@ -60,19 +60,19 @@ class LearnerSpec(SpecModel):
 
 
 _COMMAND = Setting("learner.command", has("learner.command"))
-_OWN_LOOP = "it changes each step of training, and a script has its own loop"
+_OWN_LOOP = "that setting changes each step of training, but a script has its own loop"
 
 CONSTRAINTS: tuple[Constraint, ...] = (
     require(
         has("analyses") | has("learner.command").exactly_if(equals("learner.entrypoint", SCRIPT)),
-        "set either learner.entrypoint, the class of your learner, or learner.command, which starts your "
-        "script, or analyses",
+        "set exactly one of learner.entrypoint (to train with a class), learner.command (to train with a script) and "
+        "spec.analyses (to analyse a table)",
     ),
     _COMMAND.excludes(
         "learner.sameCode", "the files that a script uses are not known", equals("learner.sameCode", True)
     ),
-    _COMMAND.excludes("evaluation.localBaseline", "it would start the script twice", LOCAL_BASELINE),
-    _COMMAND.excludes("table", "only a class can read it", has("table")),
+    _COMMAND.excludes("evaluation.localBaseline", "training the baseline would start the script twice", LOCAL_BASELINE),
+    _COMMAND.excludes("table", "only a learner class can read the data that spec.table describes", has("table")),
     _COMMAND.excludes("training.proximalMu", _OWN_LOOP, above("training.proximalMu", 0)),
     _COMMAND.excludes("aggregation.rule Scaffold", _OWN_LOOP, equals("aggregation.rule", "Scaffold")),
     _COMMAND.excludes("privacy.differentialPrivacy with unit Example or Person", _OWN_LOOP, NOISE_AT_LEARNERS),

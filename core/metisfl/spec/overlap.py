@@ -25,11 +25,13 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         equals("selection.type", "All"),
     ),
     _OVERLAP.requires(
-        "lateUpdates Drop", "a learner whose update counts in the next round gets no task for that round", ~LATE_UPDATES
+        "lateUpdates Drop",
+        "each learner trains ahead for the next round, but with NextRound, a late learner gets no task in that round",
+        ~LATE_UPDATES,
     ),
     _OVERLAP.requires(
         f"an aggregation.rule other than {' or '.join(_CONTROL_VARIATES)}",
-        "a training needs the control variates of its own round",
+        "learners would start to train for a round before its control variates are known",
         ~one_of("aggregation.rule", _CONTROL_VARIATES),
     ),
     _OVERLAP.requires(
@@ -38,5 +40,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         NO_OPTIMIZER,
     ),
     _OVERLAP.requires("topology Central", "a swarm only merges updates that were trained from the same model", ~SWARM),
-    _OVERLAP.requires("a federation without parent", "a group does not know its parent's next round", ~has("parent")),
+    _OVERLAP.requires(
+        "a federation without parent",
+        "an aggregator does not know the next round of its parent federation in advance",
+        ~has("parent"),
+    ),
 )

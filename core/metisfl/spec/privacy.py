@@ -180,7 +180,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _MASKS.requires(
         "aggregation.weighting TrainingExamples or Participants",
-        "learners weight their updates themselves, and the largest weight must be known before they are trained",
+        "learners weight their updates themselves, and the largest weight must be known before training starts",
         ~equals("aggregation.weighting", Weighting.COMPLETED_BATCHES),
     ),
     _SECURE.requires(
@@ -188,7 +188,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _MASKS.requires(
         "a transport.codec other than TopK",
-        "masks cancel out only if all learners send the same values",
+        "masks cancel out only if all learners send values for the same parameters",
         ~equals("transport.codec", CodecName.TOPK),
     ),
     _SECURE.requires(
@@ -198,7 +198,8 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _SECURE.requires(
         f"at most {MAX_LEARNERS} learners",
-        "with masks, each receives the keys of all others in every round; with CKKS, larger sums would not be exact",
+        "with masks, each learner receives the keys of all others in every round; with CKKS, larger sums would not be "
+        "exact",
         twins(lambda spec: groups.total_size(spec) <= MAX_LEARNERS, f"{groups.SUM_OF_SIZES} <= {MAX_LEARNERS}"),
     ),
 )

@@ -225,11 +225,13 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     only_for(
         ("spec", "protocol"),
         _MEMBERS,
-        "set only the member that type names: synchronous, semiSynchronous or asynchronous",
+        "of the fields synchronous, semiSynchronous and asynchronous, set only the one that matches protocol.type",
     ),
     *(
         only_for(
-            ("spec", "protocol", "asynchronous", "staleness"), {member: type_}, f"{member} is for type {type_} only"
+            ("spec", "protocol", "asynchronous", "staleness"),
+            {member: type_},
+            f"staleness.{member} is for type {type_} only",
         )
         for member, type_ in _STALENESS_MEMBERS.items()
     ),

@@ -136,14 +136,15 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     only_for(
         ("spec", "security", "tls"),
         {"certManager": TlsMode.CERT_MANAGER, "secret": TlsMode.SECRET},
-        "certManager is required for mode CertManager, secret for mode Secret; they are not allowed for other modes",
+        "certManager is required for mode CertManager, and tls.secret for mode Secret; they are not allowed for other "
+        "modes",
         selector="mode",
         required=True,
     ),
     only_for(
         ("spec", "security", "tls"),
         {"serverName": (TlsMode.AUTO, TlsMode.CERT_MANAGER)},
-        "serverName is for modes Auto and CertManager; for mode Secret it is secret.serverName",
+        "serverName is for modes Auto and CertManager; with mode Secret, use secret.serverName",
         selector="mode",
     ),
     Constraint(

@@ -133,7 +133,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     Constraint(
         path=("spec", "selection", "powerOfChoice"),
-        message="candidates must not be less than learners",
+        message="powerOfChoice.candidates must not be less than powerOfChoice.learners",
         holds=lambda choice: choice["candidates"] >= choice["learners"],
         cel="self.candidates >= self.learners",
     ),

@@ -1,4 +1,4 @@
-"""How `spec.analyses` combines with the rest of a spec. A federation either analyses or trains."""
+"""How `spec.analyses` combines with the rest of a spec. A federation either runs analyses or trains a model."""
 
 from __future__ import annotations
 
@@ -93,10 +93,12 @@ def unequal_times(analyses: Sequence[AnalysisSpec], table: TableSpec) -> Iterato
 _ANALYSES = Setting("analyses", has("analyses"))
 
 CONSTRAINTS: tuple[Constraint, ...] = (
-    require(has("analyses").implies(has("table")), "analyses require table, which declares their columns"),
+    require(
+        has("analyses").implies(has("table")), "analyses require spec.table, which declares the columns that they use"
+    ),
     _ANALYSES.excludes(
         "learner.entrypoint or learner.command",
-        "a federation either analyses or trains",
+        "a federation either runs analyses or trains a model",
         # An external site chooses the class of its group's learners.
         has("learner.command") | ~(has("parent") | one_of("learner.entrypoint", (SCRIPT, ENTRYPOINT))),
     ),
@@ -113,7 +115,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _ANALYSES.excludes(
         "initialModel, tracking or groups of role Evaluator",
-        "there are no versions of a model",
+        "these settings need model versions, which analyses do not produce",
         ~equals("initialModel.from", "FirstLearner") | has("tracking") | HAS_EVALUATORS,
     ),
 )

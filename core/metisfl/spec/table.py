@@ -238,8 +238,8 @@ _HAS_BOUNDS = twins(
 CONSTRAINTS: tuple[Constraint, ...] = (
     Constraint(
         path=("spec", "table"),
-        message="a column of type Category needs values and has no min or max; one of type Number has no values; "
-        "one of type Date has none of these",
+        message="a column of type Category needs values and has no min or max; a column of type Number must not set "
+        "the field values; a column of type Date must not set any of these three fields",
         holds=lambda table: all(map(_fields_fit_type, table["columns"])),
         cel="self.columns.all(c, !has(c.type) || c.type == 'Number' ? !has(c.values) : "
         "has(c.values) == (c.type == 'Category') && !has(c.min) && !has(c.max))",
@@ -263,17 +263,17 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     require(
         ~(equals("scaling", Scaling.STANDARD) & equals("statistics", StatisticsMode.DISABLED)),
-        "scaling Standard, the default, requires statistics; with statistics Disabled, choose Range or None",
+        "scaling Standard, the default, requires statistics; with statistics Disabled, set scaling to Range or None",
         ("spec", "table"),
     ),
     require(
         (has("privacy.differentialPrivacy") & has("table")).implies(
             one_of("table.statistics", (StatisticsMode.DISABLED, StatisticsMode.PRIVATE))
         ),
-        "privacy.differentialPrivacy requires table.statistics Disabled or Private: the others are exact, and "
-        "have no noise; declare min and max, and set it to Private",
+        "privacy.differentialPrivacy requires table.statistics Disabled or Private: other modes release exact "
+        "statistics, without noise; declare min and max for the numeric columns, and set table.statistics to Private",
     ),
-    require(has("table.analysedRows").implies(has("analyses")), "table.analysedRows requires analyses"),
+    require(has("table.analysedRows").implies(has("analyses")), "table.analysedRows requires spec.analyses"),
     require(
         equals("scaling", Scaling.RANGE).implies(_HAS_BOUNDS),
         "scaling Range requires min and max for every column of type Number, except the target",

@@ -95,7 +95,7 @@ CONSTRAINTS: tuple[Constraint, ...] = (
     ),
     _SWARM.requires(
         "a federation without parent",
-        "the controller of a group must read the models that it exchanges with its parent",
+        "an aggregator's controller must read the models that it exchanges with its parent federation",
         ~has("parent"),
     ),
     _SWARM.requires(

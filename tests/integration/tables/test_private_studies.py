@@ -172,7 +172,7 @@ def test_a_run_does_not_continue_with_exact_metrics():
     [
         ({"table": TABLE}, "statistics Private requires privacy.differentialPrivacy"),
         ({"table": TABLE | {"columns": [{"name": "ill"}, {"name": "age"}]}}, "Private requires min and max"),
-        ({"table": TABLE, "privacy": privacy(unit="Person")}, "requires table.person"),
+        ({"table": TABLE, "privacy": privacy(unit="Person")}, "table.person must be set"),
         ({"privacy": privacy(unit="Learner")}, "requires a unit other than Learner"),
         ({"privacy": privacy(metrics="Exact", evaluatedVersions=2)}, "evaluatedVersions requires metrics Private"),
         ({"privacy": privacy(), "learnerGroups": [{"name": "a"}, {"name": "b", "role": "Evaluator"}]}, "are exact"),

@@ -27,7 +27,7 @@ CURVES = {"type": "KaplanMeier", "time": "time", "event": "ill"}
     ("entry", "message"),
     [
         ({"type": "Glm", "outcome": "ill"}, "an analysis of type Glm needs family, outcome, terms"),
-        (GLM | {"entrypoint": "os:system"}, "has no fields of other types"),
+        (GLM | {"entrypoint": "os:system"}, "may have only these optional fields"),
         (GLM | {"exposure": "time"}, "exposure requires family Poisson"),
         (GLM | {"terms": ["Age"]}, "'Age' is not the name of one of table.columns"),
         (GLM | {"terms": ["ill"]}, "uses the column 'ill' twice"),

@@ -509,7 +509,7 @@ def test_a_result_says_that_its_balance_is_unknown():
         ({"terms": ["spline(stage, 1, 2, 3)"]}, "is a category"),
         ({"errors": "Clustered"}, "requires table.person"),
         ({"baseline": {"cuts": ["2", "2.0"]}}, "ascending"),
-        ({"sites": "Intercepts"}, "no fields of other types"),
+        ({"sites": "Intercepts"}, "only these optional fields"),
         ({"weights": {"from": "propensity"}, "where": "age > 50"}, "give both the same where"),
         ({"weights": {"from": "it"}}, "an earlier Glm"),
         ({"weights": {"from": "propensity"}, "errors": "Model"}, "too small with weights"),

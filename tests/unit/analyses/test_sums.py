@@ -117,7 +117,7 @@ def test_analyses_need_no_entrypoint_are_fixed_and_are_not_simulated():
 @pytest.mark.parametrize(
     ("spec", "problem"),
     [
-        ({"learner": {"entrypoint": "my:Learner"}}, "either analyses or trains"),
+        ({"learner": {"entrypoint": "my:Learner"}}, "either runs analyses or trains"),
         ({"privacy": {"differentialPrivacy": {"epsilon": "1"}}}, "their sums are exact"),
         ({"privacy": {"secureAggregation": {"type": "Ckks"}}}, "the controller must read the totals"),
         ({"topology": {"type": "Swarm"}}, "the controller must read the totals"),

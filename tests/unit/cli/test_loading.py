@@ -96,8 +96,8 @@ def write(tmp_path: Path, text: str = VALID) -> Path:
         ),
         (
             {"learner": {}},
-            "spec: set either learner.entrypoint, the class of your learner, or learner.command, which starts your "
-            "script, or analyses",
+            "spec: set exactly one of learner.entrypoint (to train with a class), learner.command (to train with a "
+            "script) and spec.analyses (to analyse a table)",
         ),
         (
             {"learner": {"entrypoint": "my_learner.MyLearner"}},
@@ -156,8 +156,8 @@ def write(tmp_path: Path, text: str = VALID) -> Path:
         ),
         (
             {"initialModel": {"file": "base.safetensors"}},
-            "spec.initialModel: set file with from: File, url with from: Url, federation with from: Federation, and "
-            "none of them otherwise",
+            "spec.initialModel: if initialModel.from is File, Url or Federation, the field of the same name "
+            "(file, url or federation) must be set; the fields for other sources are not allowed",
         ),
         (
             {"initialModel": {"from": "Url", "url": "https://example.org/base.safetensors"}},
@@ -165,7 +165,7 @@ def write(tmp_path: Path, text: str = VALID) -> Path:
         ),
         (
             {"initialModel": {"from": "Federation", "federation": "digits", "sha256": "0" * 64}},
-            "spec.initialModel: sha256 is for from: File and from: Url only",
+            "spec.initialModel: sha256 is allowed only if initialModel.from is File or Url",
         ),
         (
             {"termination": {"targetMetric": {"name": "a b", "atLeast": "1"}}},
