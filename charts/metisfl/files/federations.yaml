@@ -3152,9 +3152,9 @@ spec:
                 == ''Learner'') || (!(self.evaluation.localBaseline == true) && (!has(self.termination.targetMetric) || has(self.termination.targetMetric)
                 && self.termination.targetMetric.source == ''Evaluators'')) && (!has(self.termination.plateau) || has(self.termination.plateau)
                 && self.termination.plateau.source == ''Evaluators'')'
-              message: 'privacy.differentialPrivacy with unit Learner requires source Evaluators in termination.targetMetric
-                and termination.plateau, and no localBaseline: learners that train evaluate only the last version, because
-                metrics from each round would reveal who took part in it'
+              message: 'privacy.differentialPrivacy with unit Learner requires that termination.targetMetric and termination.plateau
+                use the metrics of evaluators (source Evaluators), and that evaluation.localBaseline is false: if the training
+                learners sent metrics during the run, they would reveal who took part in each round'
             - rule: has(self.analyses) || has(self.learner.command) == (self.learner.entrypoint == 'metisfl_learner.script.learner:ScriptLearner')
               message: set exactly one of learner.entrypoint (to train with a class), learner.command (to train with a script)
                 and spec.analyses (to analyse a table)

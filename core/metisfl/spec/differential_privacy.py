@@ -159,9 +159,9 @@ CONSTRAINTS: tuple[Constraint, ...] = (
         "a federation without secureAggregation", "the controller clips each update", ~SECURE_AGGREGATION
     ),
     _UNITS[PrivacyUnit.LEARNER].requires(
-        "source Evaluators in termination.targetMetric and termination.plateau, and no localBaseline",
-        "learners that train evaluate only the last version, because metrics from each round would reveal who took "
-        "part in it",
+        "that termination.targetMetric and termination.plateau use the metrics of evaluators (source Evaluators), and "
+        "that evaluation.localBaseline is false",
+        "if the training learners sent metrics during the run, they would reveal who took part in each round",
         ~LOCAL_BASELINE & _by_evaluators("termination.targetMetric") & _by_evaluators("termination.plateau"),
     ),
 )
