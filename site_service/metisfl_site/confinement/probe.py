@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import platform
 import secrets
 import socket
 import subprocess
@@ -33,7 +34,7 @@ class Findings:
 
 def probe() -> Findings:
     """Takes a fraction of a second. Raises ConfinementError."""
-    if sys.platform != "linux":
+    if platform.system() != "Linux":
         return Findings(frozenset(Gap) - {Gap.SCRIPT_NETWORK}, namespaces=False)
     try:
         command = [sys.executable, "-P", "-m", _MODULE]
