@@ -99,7 +99,8 @@ volumes: []
 volumeMounts: []
 # Annotations for the pods.
 podAnnotations: {}
-# Labels for all objects. Volume claims keep those of the first installation.
+# Labels for all objects. Volume claims keep those of the first installation. With Helm 4, upgrading a release that
+# has these labels needs Kubernetes 1.21 or newer.
 commonLabels: {}
 # Annotations for the same objects.
 commonAnnotations: {}

@@ -86,6 +86,8 @@ def test_an_upgrade_names_the_values_that_cannot_change(helm: Config, namespace:
 
 
 def test_a_site_can_change_its_labels_and_registry(helm: Config, namespace: Any) -> None:
+    if namespace.server.minor < 21:
+        pytest.skip("here, Helm 4 conflicts with the StatefulSet controller over claim templates that have labels")
     helm.install(SITE, "clinic", {**BUNDLE, "commonLabels": {"team": "a"}}, namespace=namespace.name)
     helm.upgrade(SITE, "clinic", {**BUNDLE, "commonLabels": {"team": "b"}, "image": {"registry": "example.test"}})
     spec = namespace.get("statefulsets", "clinic")["spec"]
