@@ -59,6 +59,7 @@ class ObjectCache:
     _events: dict[tuple[str, str], tuple[float, Sequence[Manifest]]] = field(default_factory=dict, init=False)
     _lock: RLock = field(default_factory=RLock, init=False)
     _listing: Lock = field(default_factory=Lock, init=False)
+    _listing_events: Lock = field(default_factory=Lock, init=False)
 
     # ---- what keeps it up to date
 
@@ -97,7 +98,8 @@ class ObjectCache:
 
     def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
         if kind not in SELECTORS:
-            return [*self._recent_events(kind, namespace, labels, fields)]
+            with self._listing_events:  # federations that are reconciled together share one request
+                return [*self._recent_events(kind, namespace, labels, fields)]
         if kind not in self._complete:
             with self._listing:  # only the first of many threads has to ask
                 if kind not in self._complete:
