@@ -9,10 +9,21 @@ from typing import Any
 
 import pytest
 
+from tests.integration.operator.conftest import need
+from tests.integration.operator.control_plane import PROGRAMS, running_control_plane
 from tests.integration.operator.world import FEDERATION
 from tests.waiting import eventually
 
 SECONDS = 10.0
+
+
+@pytest.fixture(scope="module")
+def control_plane(tmp_path_factory: pytest.TempPathFactory) -> Any:
+    """A separate server, because deleting hundreds of pods would delay the controllers for the following tests."""
+    for program in PROGRAMS:
+        need(program)
+    with running_control_plane(tmp_path_factory.mktemp("control-plane")) as server:
+        yield server
 
 
 @pytest.mark.timeout(600)
@@ -34,13 +45,16 @@ def test_requests_a_second(
         namespace.create("federations", {**copy.deepcopy(FEDERATION), "metadata": {"name": name}})
     with operator(namespace.name, module=module):
         expected = 4 * count
-        eventually(lambda: len(namespace.names("pods")) == expected, "all pods", 300)
-        if module != "metisfl_operator.main":
+        eventually(lambda: len(namespace.names("pods")) == expected, "all pods", 300, pause=1)
+        if module == "metisfl_operator.main":
+            # There is no scheduler. Each federation warns of that once, which must not count.
+            eventually(lambda: count_warnings(namespace) >= count, "a warning of each federation", 300, pause=1)
+        else:
             for name in names:
                 for pod in ("a-0", "a-1", "b-0", "controller-0"):
                     namespace.pod_runs(f"{name}-{pod}")
             # The events of the start must not count.
-            eventually(lambda: all(has_begun(namespace, name) for name in names), "all federations", 300)
+            eventually(lambda: all(has_begun(namespace, name) for name in names), "all federations", 300, pause=1)
         time.sleep(3 + count / 10)
         before = requests(control_plane)
         time.sleep(SECONDS)
@@ -52,6 +66,10 @@ def test_requests_a_second(
 
 def has_begun(namespace: Any, name: str) -> bool:
     return bool(namespace.get("federations", name).get("status", {}).get("currentRound"))
+
+
+def count_warnings(namespace: Any) -> int:
+    return sum(kind == "Warning" for kind, _, _ in namespace.events())
 
 
 def requests(server: Any) -> Counter[str]:
