@@ -68,6 +68,7 @@ $(ADAPTERS): $(READY) constraints-flower.txt Makefile
 $(TENSORFLOW): $(ADAPTERS)
 	@echo "installing TensorFlow, some minutes …"
 	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[jax,keras,tensorflow-cpu,transformers]' bitsandbytes trl
+	$(FLOWER)/bin/python -m pip install --quiet $(TORCH)
 	@touch $(TENSORFLOW)
 
 $(TRACKING)/.ready: $(READY)
@@ -165,6 +166,7 @@ frameworks: $(TENSORFLOW) adapters ## The same with TensorFlow, bitsandbytes, TR
 	KERAS_BACKEND=torch $(PYTEST) -m slow $(call tests_of,keras)
 	$(PYTEST) -m slow $(call tests_of,jax)
 	$(PYTEST) $(call tests_of,qlora) tests/integration/script
+	$(FLOWER)/bin/python -m pytest -k flwr tests/integration/confinement/test_confined_studies.py
 	for backend in tensorflow jax; do \
 		KERAS_BACKEND=$$backend $(PYTEST) $(call tests_of,keras) tests/frameworks/test_corrected_steps.py -k keras || exit 1; \
 	done
