@@ -323,7 +323,9 @@ class TestWithKueue:
             assert set(world.replicas().values()) == {0}
         queue.admit(checks=check(annotations={"request": "r-1"}))
         queue.until(lambda: queue.space.find("pods", "demo-b-0"), "the pods start")
-        assert queue.space.get("pods", "demo-b-0")["metadata"]["annotations"]["request"] == "r-1"
+        annotations = queue.space.get("pods", "demo-b-0")["metadata"]["annotations"]
+        annotations.pop("seccomp.security.alpha.kubernetes.io/pod", None)  # Kubernetes 1.20 adds it.
+        assert annotations == {"request": "r-1"}
 
     def test_the_workload_has_the_requests_that_pods_get_from_their_limits(self, queue):
         defaults = {"type": "Container", "defaultRequest": {"cpu": "100m", "memory": "64Mi"}}
