@@ -11,7 +11,7 @@ FLOWER := $(VENV)/flower
 # MLflow's server and TensorBoard, for tests only.
 TRACKING := $(VENV)/tracking
 PYTEST := $(BIN)/python -m pytest
-# Tests often wait for processes or pods, so three run at a time. tests/ordering.py starts the long ones first.
+# Tests often wait for processes or pods, so three run at a time. tests/support/ordering.py starts the long ones first.
 SIDE_BY_SIDE := --numprocesses 3 --dist worksteal
 # Unit tests keep a processor busy, and each further worker would import all of them again.
 TWO_WORKERS := --numprocesses 2 --dist worksteal
@@ -84,7 +84,7 @@ apiserver: $(READY)
 	@[ -n "$(KUBEBUILDER_ASSETS)" ] || hack/cluster api-server $(VENV) || echo "tests that need an API server will be skipped"
 
 kernels: $(READY) ## Compile the aggregation kernels, which the first test would otherwise do
-	$(BIN)/python -c "from tests.kernels import compile_once; compile_once()"
+	$(BIN)/python -c "from tests.support.kernels import compile_once; compile_once()"
 
 test: $(READY) lint apiserver kernels ## Lint, types, unit and chart tests, and one real run of each kind (under ten minutes)
 	$(PYTEST) $(TWO_WORKERS) -m "not extended and not slow" $(UNIT_TESTS)

@@ -16,8 +16,8 @@ from itertools import count
 import pytest
 from hypothesis import settings
 
-from tests.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
-from tests.ordering import long_first
+from tests.support.clocks import stopped_clock, without_pauses  # noqa: F401 - fixtures
+from tests.support.ordering import long_first
 
 settings.register_profile("local", deadline=None, print_blob=True)
 settings.register_profile("ci", settings.get_profile("local"), derandomize=True)
@@ -56,7 +56,7 @@ def second_device():
 
 
 def _register_second_device():
-    importlib.import_module("tests.simulated_gpu")
+    importlib.import_module("tests.support.simulated_gpu")
 
 
 @pytest.fixture(scope="session", autouse=True)

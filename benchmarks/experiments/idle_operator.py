@@ -21,7 +21,7 @@ from helm_python import Config
 from tests.integration.operator import kueue
 from tests.integration.operator.control_plane import Server, running_control_plane
 from tests.integration.operator.installation import CHART, Replica, replica
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 FEDERATIONS = "/apis/metisfl.dev/v1alpha1/namespaces/default/federations"
 SECRETS = "/api/v1/namespaces/default/secrets"

@@ -22,11 +22,11 @@ from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.records import looks_like_records
 from metisfl_driver.submission.requirements_file import RequirementsFile
 from metisfl_site.offers import OfferError, settings
-from metisfl_site.offers.code import files_of
-from metisfl_site.offers.inbox import Inbox
-from metisfl_site.offers.keys import SiteCard
-from metisfl_site.offers.offer import Offer, study_id
-from metisfl_site.offers.statement import statement_of
+from metisfl_site.offers.format.code import files_of
+from metisfl_site.offers.format.inbox import Inbox
+from metisfl_site.offers.format.keys import SiteCard
+from metisfl_site.offers.format.offer import Offer, study_id
+from metisfl_site.offers.format.statement import statement_of
 
 if TYPE_CHECKING:
     from metisfl_driver.cluster.access import Cluster

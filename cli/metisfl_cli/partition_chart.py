@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy as np
 
+from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import Learner
-from metisfl_learner.members import documented
 
 _BAR = 24
 _MAX_CLASSES = 80

@@ -36,9 +36,9 @@ from metisfl_controller.aggregation.memory import ModelMemory, default_budget
 from metisfl_controller.aggregation.registry import kept_bytes, learner_state, maker_of_state, max_slots, stored_updates
 from metisfl_controller.clock import Clock, steady_clock
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.conductor.requested_round import RequestedRound
+from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_controller.conductor.resuming import load
-from metisfl_controller.conductor.served_versions import travelling_models
+from metisfl_controller.conductor.versions.served_versions import travelling_models
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
 from metisfl_controller.memory_limit import available_memory
 from metisfl_controller.metrics import ControllerMetrics

@@ -13,7 +13,7 @@ from metisfl.host.allocator import keep_chunk_memory
 from metisfl.settings import SettingsError, SettingsReader
 from metisfl.sites.outcome import JoinOutcome, write_outcome
 from metisfl.variables import LearnerVariable
-from metisfl_learner.confinement_advice import add_advice, with_advice
+from metisfl_learner.checks.confinement_advice import add_advice, with_advice
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text, unexpected
 from metisfl_learner.process.garbage import skip_collections_at_exit
 from metisfl_learner.process.run import run

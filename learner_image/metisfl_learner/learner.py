@@ -24,17 +24,17 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import CANCEL_SECONDS
 from metisfl.tables.threads import limit_threads
-from metisfl_learner.devices import Placement, automatic_device
-from metisfl_learner.lost_state import StateWarnings
-from metisfl_learner.parameters import with_prefix
-from metisfl_learner.pending_warnings import PendingWarnings
-from metisfl_learner.persons import PersonIds
+from metisfl_learner.context.devices import Placement, automatic_device
+from metisfl_learner.context.parameters import with_prefix
+from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.timeline import Timeline
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.splitting import EVALUATE_ON, Share
-from metisfl_learner.timeline import Timeline
-from metisfl_learner.usage import Usage
+from metisfl_learner.warnings.lost_state import StateWarnings
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 if TYPE_CHECKING:
     from metisfl_learner.tables.table import Table

@@ -12,7 +12,7 @@ from numpy.typing import ArrayLike, NDArray
 
 from metisfl.differential_privacy.randomness import DEVICE_BLOCK, PrivateRng, Shape
 from metisfl.shared_noise import SharedStep
-from metisfl_learner.persons import Persons
+from metisfl_learner.context.persons import Persons
 
 COMPARING_LOSS = (
     "the loss compares the examples of a batch, as the Cox loss, contrastive losses and a Dice loss over the whole "

@@ -12,12 +12,12 @@ from typing import Any
 import kopf
 
 from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
-from metisfl_operator.kube import PAGE_SIZE
-from metisfl_operator.kueue.workload import KUEUE, WORKLOAD
-from metisfl_operator.object_cache import SELECTORS
-from metisfl_operator.resync import STALE_SECONDS
+from metisfl_operator.api_server.kube import PAGE_SIZE
+from metisfl_operator.reconcile.kueue.workload import KUEUE, WORKLOAD
 from metisfl_operator.runtime import Runtime
 from metisfl_operator.settings import Settings
+from metisfl_operator.watching.object_cache import SELECTORS
+from metisfl_operator.watching.resync import STALE_SECONDS
 
 WATCHED = {
     KIND: (API_GROUP, API_VERSION, PLURAL),

@@ -14,9 +14,9 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from metisfl.host.listening import ALL_ADDRESSES, HttpServer
-from metisfl_operator.queue import Key
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
-from metisfl_operator.resync import STATES, WatchedFederation
+from metisfl_operator.watching.queue import Key
+from metisfl_operator.watching.resync import STATES, WatchedFederation
 
 _SECONDS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 

@@ -13,20 +13,20 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 
 from metisfl.spec import KIND
+from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.controller_api import HttpControllerApi
-from metisfl_operator.kube import KubeClient
-from metisfl_operator.leadership import Leadership
-from metisfl_operator.lease import Lease
+from metisfl_operator.election.leadership import Leadership
+from metisfl_operator.election.lease import Lease
 from metisfl_operator.metrics import OperatorMetrics
-from metisfl_operator.object_cache import ObjectCache
-from metisfl_operator.object_store import name_of
-from metisfl_operator.queue import Key, ReconcileQueue
 from metisfl_operator.reconcile.reconciler import InvalidFederationError, Reconciler
 from metisfl_operator.reconcile.schedule import QUIET_SECONDS
 from metisfl_operator.resources.metadata import Manifest
-from metisfl_operator.resync import Resync, WatchedFederation, watched
 from metisfl_operator.settings import Settings
-from metisfl_operator.triggers import affected
+from metisfl_operator.watching.object_cache import ObjectCache
+from metisfl_operator.watching.object_store import name_of
+from metisfl_operator.watching.queue import Key, ReconcileQueue
+from metisfl_operator.watching.resync import Resync, WatchedFederation, watched
+from metisfl_operator.watching.triggers import affected
 
 
 @dataclass

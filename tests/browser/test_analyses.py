@@ -12,9 +12,9 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.publication import publication_of
 from metisfl_driver.local.results.publication import write_publication
 from metisfl_driver.local.results.report import write_report
-from tests.analysis_results import FORMULA, LONG, MARKUP, results
-from tests.unit.analyses.in_memory import patients, run
-from tests.unit.local.samples import record
+from tests.support.analyses_in_memory import patients, run
+from tests.support.analysis_results import FORMULA, LONG, MARKUP, results
+from tests.support.local_samples import record
 
 _CUT_OR_OVERLAPPING = """
 return [...document.querySelectorAll('svg.plot')].flatMap((svg) => {

@@ -9,8 +9,8 @@ from metisfl.api import BestVersion, ConfusionMatrix, MetricValue
 from metisfl.display.formatting import duration, training_time
 from metisfl_cli.main import main
 from metisfl_driver.local.results.report import write_report
-from tests.unit.local.results.test_comparison import MARKUP, write_run
-from tests.unit.local.samples import record
+from tests.support.local_samples import record
+from tests.support.written_runs import MARKUP, write_run
 
 
 @pytest.mark.parametrize("width", [1280, 400])

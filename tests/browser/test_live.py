@@ -16,9 +16,9 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.browser.conftest import Browser
 from tests.browser.relay import Relay
-from tests.integration.local.runs import Run, Starter
-from tests.kernels import compile_once
-from tests.waiting import eventually
+from tests.support.kernels import compile_once
+from tests.support.local_runs import Run, Starter
+from tests.support.waiting import eventually
 
 MARKUP = "<img src=x onerror=alert(1)>"
 FEDERATION = f"""

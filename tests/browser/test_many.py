@@ -10,7 +10,7 @@ import pytest
 from metisfl.api import ActivityDocument
 from metisfl_driver.local.results.report import write_report
 from tests.browser.conftest import Browser
-from tests.unit.local.samples import START, learner, record
+from tests.support.local_samples import START, learner, record
 
 ROUNDS = 20
 ACTIVITIES = ("Downloading", "Evaluating", "Training", "Uploading", "Idle")

@@ -15,7 +15,7 @@ from metisfl.display.formatting import duration, size
 from metisfl.page import joined
 from metisfl_driver.local.results.record import RunRecord
 from tests.browser.conftest import Browser
-from tests.unit.local.samples import record, round_document, rounds
+from tests.support.local_samples import record, round_document, rounds
 
 MAX_BARS = 120
 

@@ -12,7 +12,7 @@ from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, M
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from tests.browser.conftest import Browser
-from tests.unit.local.samples import START, judged, learner, record
+from tests.support.local_samples import START, judged, learner, record
 
 WIDTHS = [1280, 400]
 SCHEMES = ["light", "dark"]

@@ -5,8 +5,8 @@ import numpy as np
 from metisfl.api import RocCurve
 from metisfl.spec.table import TableSpec
 from metisfl_driver.local.results.report import write_report
-from tests.unit.local.samples import record
-from tests.unit.tables.test_statistics import NUMBER, statistics
+from tests.support.local_samples import record
+from tests.support.table_statistics import NUMBER, statistics
 
 MARKUP = "<img src=x>"
 

@@ -14,9 +14,9 @@ from metisfl.api.changes import ChangesDocument, head, summaries
 from metisfl_driver.cluster.access import Cluster
 from metisfl_driver.cluster.page_server import PageServer
 from tests.browser.conftest import Browser
-from tests.unit.cli.api_server import ApiServer, status
-from tests.unit.cli.test_cluster import OBJECT, PROXY, SERVING, answer, federation
-from tests.unit.local.samples import record
+from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
+from tests.support.local_samples import record
+from tests.support.scripted_api_server import ApiServer, status
 
 SUSPENDED = ("Suspended", "True", "Suspended", "spec.suspend is true")
 

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.prometheus import require
+from tests.support.prometheus import require
 
 Render = Callable[..., list[dict[str, Any]]]
 Rules = dict[str, dict[str, Any]]

@@ -17,7 +17,7 @@ from helm_python.errors import HelmError
 from metisfl import __version__
 from metisfl_driver.cluster.crd import crd
 from metisfl_operator.settings import Settings as OperatorSettings
-from tests.unit.operator.pod_security import violations
+from tests.support.pod_security import violations
 
 Render = Callable[..., list[dict[str, Any]]]
 

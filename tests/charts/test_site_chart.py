@@ -18,8 +18,8 @@ from helm_python.errors import HelmError
 
 from metisfl.sites.policy import PolicySpec, read_policy
 from metisfl_cli.commands.join import join
-from metisfl_site.offers import keys
 from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format import keys
 
 CONTENT: dict[str, Any] = {"bundle": {"content": "kind: SiteBundle\n"}}
 CUSTOM: dict[str, Any] = {

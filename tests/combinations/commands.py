@@ -1,4 +1,4 @@
-"""Forked `metisfl` commands (`tests.commands`) whose learners record their uploads."""
+"""Forked `metisfl` commands (`tests.support.commands`) whose learners record their uploads."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import NoReturn
 
 from tests.combinations.learner import record_uploads
-from tests.commands import become_command
-from tests.processes import Process
+from tests.support.commands import become_command
+from tests.support.processes import Process
 
 
 def metisfl(folder: Path, log: str, *arguments: str, environment: Mapping[str, str] | None = None) -> Process:

@@ -21,8 +21,8 @@ from tests.combinations.factors import SCRIPT, describe
 from tests.combinations.journal import Journal
 from tests.combinations.plan import DECRYPTED, KEY_FILE, Plan
 from tests.combinations.schedule import Schedule
-from tests.processes import Process
-from tests.waiting import eventually
+from tests.support.processes import Process
+from tests.support.waiting import eventually
 
 LIMIT_SECONDS = 60
 """For each wait, on a busy machine."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from metisfl_learner import TrainingTask
 from tests.combinations.journal import Journal
 from tests.combinations.plan import SPECIAL, Plan, member_of
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @dataclass(frozen=True)

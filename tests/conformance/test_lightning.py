@@ -14,7 +14,7 @@ from tests.conformance.factors import RATE_CHANGE, STEPS_BEFORE_CHANGE, Conforma
 from tests.conformance.overlap import check_overlap
 from tests.conformance.problems import IGNORED, PROBLEMS
 from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
-from tests.frameworks.lightning_samples import fit, float16
+from tests.support.lightning_samples import fit, float16
 
 # PyTorch's advice if a loss scale has skipped the first step.
 pytestmark = pytest.mark.filterwarnings("ignore:Detected call of `lr_scheduler.step:UserWarning")

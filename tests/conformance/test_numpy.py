@@ -9,7 +9,7 @@ from metisfl_learner.adapters.numpy import NumpyLearner
 from tests.conformance.problems import FEATURES, WITHOUT_TOKENS
 from tests.conformance.rounds import context
 from tests.conformance.suite import Conformance
-from tests.persons import step_sum
+from tests.support.persons import step_sum
 
 
 def gradient(problem, weight, x, y):

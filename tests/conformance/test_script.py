@@ -8,7 +8,7 @@ from tests.conformance.problems import TEST_EXAMPLES, TRAIN_EXAMPLES
 from tests.conformance.rounds import BATCH_SIZE, LEARNING_RATE
 from tests.conformance.suite import Conformance
 from tests.conformance.torch_models import LOSSES, batches, network, published_outputs, warm_up
-from tests.script_threads import scripts
+from tests.support.script_threads import scripts
 
 
 def training(problem):

@@ -23,7 +23,7 @@ from tests.faults.learner import JOURNAL, Journal, run_learner
 from tests.faults.network import Link
 from tests.faults.scenario import Scenario
 from tests.integration.controller.conftest import START_SECONDS, federation
-from tests.processes import Process
+from tests.support.processes import Process
 
 UID = "6a3c2f5e-0000-4000-8000-000000000000"
 LEASE_SECONDS = 2

@@ -1,6 +1,6 @@
 """Recomputes every committed version in float64, from the history's own list of tasks and the learners' journals.
 
-Reads the state directory with sqlite3 and `stored_models`. The formulas are in `tests.formulas`. Each version is
+Reads the state directory with sqlite3 and `stored_models`. The formulas are in `support.formulas`. Each version is
 computed from the file of the one before, so the two may differ only by the float32 rounding of one step. An
 aggregator's update must be a version of its group, which is recomputed in the same way.
 """
@@ -18,11 +18,11 @@ from pathlib import Path
 
 import numpy as np
 
-from tests import formulas
 from tests.faults.learner import Entry, checksum
 from tests.faults.scenario import AGGREGATOR, Scenario
 from tests.faults.stored_models import load_version
 from tests.faults.training import initial, work
+from tests.support import formulas
 
 ROUNDINGS = 4
 """Of float32, in units of the last place of the largest weight: model and update, mean, and the committed file. The

@@ -16,9 +16,9 @@ from metisfl_driver.local.session import Limits
 from tests.faults.disk import Disk
 from tests.integration.controller.conftest import START_SECONDS
 from tests.integration.local import line_learner
-from tests.integration.local.runs import REAL_FEDERATION, Starter
-from tests.integration.local.test_limits import Notes, run_with
-from tests.waiting import eventually
+from tests.support.limited_runs import Notes, run_with
+from tests.support.local_runs import REAL_FEDERATION, Starter
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

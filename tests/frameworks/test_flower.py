@@ -16,7 +16,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.learner import Progress
 from tests.conformance import rounds
-from tests.seeded_runs import check_seed_decides
+from tests.support.seeded_runs import check_seed_decides
 
 pytest.importorskip("flwr", reason="needs the extra flower, in an environment of its own")
 

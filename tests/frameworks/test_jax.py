@@ -369,6 +369,6 @@ def test_another_optimizer_does_not_get_kept_state_of_the_same_shapes(make_conte
 def test_the_cpu_beside_a_gpu_gets_a_warning(
     make_context: Context, monkeypatch: pytest.MonkeyPatch, device: str, warns: bool
 ) -> None:
-    monkeypatch.setattr("metisfl_learner.devices.visible_gpus", lambda environment: ["0"])
+    monkeypatch.setattr("metisfl_learner.context.devices.visible_gpus", lambda environment: ["0"])
     learner = JaxLearner(make_context(device=device), parameters(), loss, optax.sgd, (X, Y), (X, Y))
     assert ("GpuNotUsed" in learner.context.warnings.messages) == warns

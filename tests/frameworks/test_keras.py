@@ -17,9 +17,9 @@ from metisfl.metrics.pooled import values_of
 from metisfl.wire.input_names import InputNames
 from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
-from metisfl_learner.ignored_settings import DEFAULT_LEARNING_RATE
+from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
 from metisfl_learner.learner import Progress
-from tests.clinical import calibration_error, harrells_c
+from tests.support.clinical import calibration_error, harrells_c
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
@@ -589,7 +589,7 @@ def test_steps_of_another_optimizer_get_a_warning_about_the_term(make_context: C
 
 
 def test_the_cpu_beside_a_gpu_gets_a_warning(make_context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("metisfl_learner.devices.visible_gpus", lambda environment: ["0"])
+    monkeypatch.setattr("metisfl_learner.context.devices.visible_gpus", lambda environment: ["0"])
     for parameters, expected in (({}, ["GpuNotUsed"]), ({"device": "cpu"}, [])):
         model = compiled(keras.layers.Dense(4, dtype="mixed_float16"))
         context = KerasLearner(make_context(**parameters), model, (X, Y), (X, Y)).context

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from metisfl_learner.privacy.rules import PolicyError
-from tests.site_gate import GatedSite, really_used
+from tests.support.site_gate import GatedSite, really_used
 
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 

@@ -19,12 +19,12 @@ from metisfl.metrics.pooled import values_of
 from metisfl_learner import TaskCancelled
 from metisfl_learner.adapters.lightning import LightningLearner
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.checkpoints import Checkpoints
-from metisfl_learner.devices import free_memory_of
+from metisfl_learner.context.devices import free_memory_of
+from metisfl_learner.state.checkpoints import Checkpoints
 from tests.conformance.rounds import context, federate
-from tests.frameworks.lightning_samples import fit, float16
-from tests.site_gate import GatedSite, really_used
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
+from tests.support.lightning_samples import fit, float16
+from tests.support.site_gate import GatedSite, really_used
+from tests.support.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
 
 DATA = (INPUTS, LABELS)
 LOADER = DataLoader(TensorDataset(*DATA), batch_size=5)

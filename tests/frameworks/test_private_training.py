@@ -15,9 +15,9 @@ from metisfl.differential_privacy.randomness import gaussian
 from metisfl_learner.adapters.jax import JaxLearner, private_steps
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.private_training import PrivateTraining
-from tests.frameworks.test_transformers import classifier, language_model, texts
-from tests.persons import check_persons, clipped_sum, step_sum
-from tests.private_training import check_clipping, check_noise, step
+from tests.frameworks.transformers_samples import classifier, language_model, texts
+from tests.support.persons import check_persons, clipped_sum, step_sum
+from tests.support.private_training import check_clipping, check_noise, step
 
 RANDOM = np.random.default_rng(0)
 X, Y = RANDOM.normal(size=(70, 600)).astype(np.float32), RANDOM.integers(0, 3, 70)

@@ -12,7 +12,7 @@ from safetensors.torch import load_file
 from transformers import AutoModelForCausalLM, BitsAndBytesConfig, LlamaConfig, LlamaForCausalLM
 
 from metisfl_learner.adapters.transformers import TransformersLearner
-from tests.unit.learner.adapters.torch_samples import task
+from tests.support.torch_samples import task
 
 pytest.importorskip("bitsandbytes")
 

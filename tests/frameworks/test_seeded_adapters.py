@@ -9,7 +9,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.seeded_runs import check_seed_decides
+from tests.support.seeded_runs import check_seed_decides
 
 # Keras' own, with PyTorch and NumPy 2.
 pytestmark = pytest.mark.filterwarnings("ignore:__array__ implementation doesn't accept a copy:DeprecationWarning")

@@ -8,8 +8,8 @@ from peft import LoraConfig, get_peft_model
 from metisfl.shared_noise import SharedStep
 from metisfl_learner.adapters.jax import JaxLearner
 from metisfl_learner.adapters.transformers import TransformersLearner
-from tests.frameworks.test_transformers import classifier, texts
-from tests.shared_noise import PERSONS, ROWS, check_share, trained
+from tests.frameworks.transformers_samples import classifier, texts
+from tests.support.shared_noise import PERSONS, ROWS, check_share, trained
 
 
 @pytest.mark.parametrize(("persons", "optimizer"), [(None, optax.sgd), (PERSONS, optax.adam)])

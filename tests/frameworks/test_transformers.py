@@ -11,40 +11,17 @@ import torch
 from peft import LoraConfig, get_peft_model
 from torch import nn
 from transformers import (
-    BertConfig,
-    BertForSequenceClassification,
     ByT5Tokenizer,
     DataCollatorWithPadding,
-    GPT2Config,
-    GPT2LMHeadModel,
 )
 
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
-from tests.unit.learner.adapters.torch_samples import arrays, task
+from tests.frameworks.transformers_samples import classifier, language_model, texts
+from tests.support.torch_samples import arrays, task
 
 Context = Callable[..., LearnerContext]
-RANDOM = np.random.default_rng(1)
-
-
-def texts(count: int, **columns: Any) -> list[dict[str, Any]]:
-    """Texts of three to nine words; the labels of language models are the texts."""
-    found = [{"input_ids": RANDOM.integers(1, 40, length).tolist()} for length in RANDOM.integers(3, 10, count)]
-    return [text | {"labels": text["input_ids"]} | columns for text in found]
-
-
-def language_model() -> nn.Module:
-    torch.manual_seed(0)
-    size = {"n_layer": 1, "n_embd": 8, "n_head": 2, "n_positions": 16, "vocab_size": 40}
-    off = {"resid_pdrop": 0.0, "embd_pdrop": 0.0, "attn_pdrop": 0.0}
-    return GPT2LMHeadModel(GPT2Config(**size, **off, pad_token_id=0, bos_token_id=0, eos_token_id=0))
-
-
-def classifier() -> nn.Module:
-    torch.manual_seed(0)
-    config = BertConfig(vocab_size=40, hidden_size=8, num_hidden_layers=1, num_attention_heads=2, intermediate_size=8)
-    return BertForSequenceClassification(config)
 
 
 @pytest.mark.parametrize("micro_batch_size", [32, 3])

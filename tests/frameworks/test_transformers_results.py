@@ -21,8 +21,8 @@ from transformers import (
 from metisfl.metrics.pooled import values_of
 from metisfl_learner.adapters.transformers import TransformersLearner
 from metisfl_learner.adapters.transformers.padding import padded
-from tests.frameworks.test_transformers import classifier, language_model, texts
-from tests.unit.learner.adapters.torch_samples import task
+from tests.frameworks.transformers_samples import classifier, language_model, texts
+from tests.support.torch_samples import task
 
 INPUTS = torch.arange(1, 9).reshape(2, 4)
 

@@ -11,9 +11,9 @@ from metisfl import read_model
 from metisfl.archive.reading import unpack
 from metisfl.wire.input_names import InputNames
 from metisfl_learner.exits import FatalError
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.test_groups_in_process import Pretrained, Stepper, never_finish, running
-from tests.waiting import until
+from tests.support.in_process import controller, federation, learn
+from tests.support.steppers import Pretrained, Stepper, never_finish, running
+from tests.support.waiting import until
 
 NAMES = {"columns": ["age", "weight"], "vocabulary": ["a", "b"]}
 REORDERED = {"columns": ["weight", "age"]}

@@ -14,10 +14,10 @@ from safetensors.numpy import load_file
 
 from metisfl.encryption.files import decrypt_file
 from metisfl_learner.user_code.worker import Worker
-from tests import commands
-from tests.integration.encryption.support import KEY, get, site
-from tests.integration.in_process import controller, federation, learn
 from tests.outcomes.problems import BATCH_SIZE
+from tests.support import commands
+from tests.support.encrypted import KEY, get, site
+from tests.support.in_process import controller, federation, learn
 
 _ROOT = Path(__file__).parents[2]
 _COMMAND_SECONDS = 300

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.in_process import federation
 from tests.outcomes.runs import metisfl_run
+from tests.support.in_process import federation
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 

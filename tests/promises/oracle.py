@@ -13,7 +13,8 @@ from itertools import combinations
 
 import numpy as np
 
-from tests.promises import accountant, data
+from tests.promises import data
+from tests.support import accountant
 
 PROMISES = {}
 """By the path of their field in the policy."""

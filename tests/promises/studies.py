@@ -11,7 +11,7 @@ from itertools import product
 import numpy as np
 import pandas as pd
 
-from tests.unit.analyses.in_memory import run
+from tests.support.analyses_in_memory import run
 
 WARDS = ["a", "b", "c"]
 

@@ -5,24 +5,14 @@ import json
 import numpy as np
 import pytest
 
-from tests.promises import accountant, data, oracle
+from tests.promises import data, oracle
 from tests.promises.analyses import ENTRYPOINT, PARTS, TOTAL
 from tests.promises.draws import LISTED, Offer, Request, Start
 from tests.promises.run import run
+from tests.promises.table_terms import COLUMNS, EVALUATE, TERMS, sharing
+from tests.support import accountant
 
 BUDGET = {"differentialPrivacy": {"maxEpsilon": "3", "delta": "0.00001"}}
-COLUMNS = [{"name": name, "min": "0", "max": "9999"} for name in ("row", "age")]
-TABLE = {"columns": COLUMNS, "target": "row", "scaling": "None", "statistics": "Disabled"}
-TERMS = {
-    "learnerId": "site-0",
-    "federation": "study",
-    "federationUid": "first",
-    "codec": "CODEC_FLOAT32",
-    "partition": {"count": 1},
-    "stableSplit": True,
-    "table": json.dumps(TABLE),
-}
-EVALUATE = {"taskId": "1", "kind": "TASK_KIND_EVALUATE", "modelVersion": 1}
 ALL_ROWS = {"table.evaluateOn": "all"}
 
 
@@ -48,17 +38,6 @@ async def test_under_a_budget_only_the_site_lets_an_evaluator_use_training_rows(
     assert sorted(used) == (list(range(data.ROWS)) if uses_all else sorted(held_out))
     assert [int(sent.fields["examples"]) for sent in evaluator.of_kind("evaluation")] == [len(used)]
     assert any(sent.fields["reason"] == "EvaluatorRows" for sent in evaluator.of_kind("warning")) == (not own)
-
-
-def sharing(policy, steps=1, masks=4, shifts=(), **step):
-    noise = {"epsilon": 1, "delta": 1e-5, "clipNorm": 1, "colluders": 1}
-    terms = {"differentialPrivacy": noise, **({"secureAggregation": {"minContributors": masks}} if masks else {})}
-    terms |= {"codec": "CODEC_BFLOAT16"} if shifts else {}
-    shared = {"samplingRate": 0.1, "noiseMultiplier": 5, "shares": 3, "learningRate": 1} | step
-    task = EVALUATE | {"kind": "TASK_KIND_TRAIN", "round": 1, "training": {"steps": steps, "batchSize": 30}}
-    roster = {"members": 4, "minContributors": 4, "largestExamples": 1000, "contributors": 4, "shifts": shifts}
-    request = Request(task | {"privacy": {"rounds": 1, "shared": shared}}, roster)
-    return Start(policy, LISTED, "state", members=0, has_key=False, offers=[Offer(TERMS | terms, [], [request])])
 
 
 @pytest.mark.parametrize(("noise", "shifts"), [(5, []), (0.01, []), (5, [0])])

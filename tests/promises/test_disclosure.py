@@ -14,7 +14,7 @@ from metisfl.analyses.trees.forest import Forest
 from metisfl.disclosure import sites, span, values
 from metisfl.tables import statistics as shown
 from tests.promises import studies
-from tests.unit.tables.test_statistics import NUMBER, statistics
+from tests.support.table_statistics import NUMBER, statistics
 
 SEEDS = range(6)
 

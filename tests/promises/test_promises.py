@@ -13,13 +13,14 @@ from pydantic import BaseModel
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
-from tests.promises import accountant, oracle
+from tests.promises import oracle
 from tests.promises.analyses import POLICY as POLICY_OF_ANALYSES
 from tests.promises.analyses import draw_analyses
 from tests.promises.draws import PERSON_SEEDS, STUDY_SEEDS, draw
 from tests.promises.row_sets import draw_criteria, draw_row_sets
 from tests.promises.run import run
-from tests.promises.test_cases import sharing
+from tests.promises.table_terms import sharing
+from tests.support import accountant
 
 ATTESTATIONS = "secureAggregation.requireAttestations"
 COLLUDERS = "differentialPrivacy.sharedNoise.minColluders"

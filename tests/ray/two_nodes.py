@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from tests.integration.simulation.commands import Project
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def main(folder: Path) -> None:

@@ -17,7 +17,7 @@ from metisfl.tls.names import LearnerIdentity
 from metisfl_controller.tracking import mlflow_access
 from metisfl_controller.tracking.mlflow import Mlflow
 from metisfl_controller.tracking.tracker import Point, TrackingError, write_missing
-from tests.integration.in_process import federation
+from tests.support.in_process import federation
 from tests.tracking.fake_mlflow import FakeMlflow
 
 SERVER, CLIENT, INSECURE = (

@@ -14,8 +14,8 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.integration.local.runs import processes_of
-from tests.waiting import eventually
+from tests.support.local_runs import processes_of
+from tests.support.waiting import eventually
 
 TOOLS = Path(sys.prefix) / "tracking" / "bin"
 OFFLINE = {

@@ -10,44 +10,25 @@ import httpx
 import pytest
 from click.testing import CliRunner
 
-from metisfl.backoff import Backoff
 from metisfl.proto.v1.tensorboard_pb2 import Event
 from metisfl_cli.main import main
-from metisfl_controller.tracking import follower, mlflow_access, tensorboard, trackers
-from tests.integration.controller.test_warnings import get
-from tests.integration.in_process import controller, federation, learn
+from metisfl_controller.tracking import tensorboard, trackers
 from tests.integration.released.store_runs import STORED_ROUNDS, STORED_RUNS
-from tests.integration.test_groups_in_process import Stepper, stepper
-from tests.tracking.fake_mlflow import FakeMlflow
-from tests.unit.local.results.test_comparison import write_run
-from tests.waiting import until
-
-TRACKING = {"mlflow": {"url": "http://127.0.0.1"}, "tensorBoard": {"directory": "board"}}
-
-
-@pytest.fixture
-def server(monkeypatch):
-    fake = FakeMlflow()
-    monkeypatch.setattr(mlflow_access, "ProxyTransport", lambda *_: fake)
-    monkeypatch.setattr(follower, "BACKOFF", Backoff(first=0.01, longest=0.02))
-    monkeypatch.setattr(follower, "PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(follower, "_FINAL_PAUSE_SECONDS", 0.01)
-    return fake
+from tests.support.controller_rest import get
+from tests.support.in_process import controller, federation, learn
+from tests.support.steppers import Stepper, stepper
+from tests.support.trackers import (
+    TRACKING,
+    event_file,
+    in_mlflow,
+    server,  # noqa: F401 - fixture
+)
+from tests.support.waiting import until
+from tests.support.written_runs import write_run
 
 
 def track(folder, *options):
     return CliRunner().invoke(main, ["track", str(folder), *options])
-
-
-def in_mlflow(server, key):
-    return [
-        (each["step"], each["value"]) for run in server.runs for each in run["data"]["metrics"] if each["key"] == key
-    ]
-
-
-def event_file(folder):
-    (file,) = folder.glob(f"state/board/test-*/{tensorboard.EVENT_FILE}")
-    return file
 
 
 def in_file(folder, key):
@@ -55,7 +36,7 @@ def in_file(folder, key):
     return [(event.step, each.simple_value) for event in events for each in event.summary.value if each.tag == key]
 
 
-async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_restart(tmp_path, server, monkeypatch):
+async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_restart(tmp_path, server, monkeypatch):  # noqa: F811
     monkeypatch.setenv("MLFLOW_TRACKING_TOKEN", "opensesame\n")
     server.lose_answers_to = {"experiments/create", "runs/create", "runs/log-batch"}
     document = federation(1, 4, tracking=TRACKING, controller={"env": [{"name": "KEY", "value": "hunter2"}]})
@@ -86,7 +67,7 @@ async def test_each_point_arrives_once_despite_lost_answers_a_torn_file_and_a_re
 
 
 @pytest.mark.usefixtures("without_pauses")
-async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_path, server, monkeypatch):
+async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_path, server, monkeypatch):  # noqa: F811
     monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
     server.refusal = httpx.Response(403, text="Invalid Host header")
     (tmp_path / "state").mkdir()
@@ -104,7 +85,7 @@ async def test_a_run_completes_without_its_trackers_and_they_catch_up_later(tmp_
     assert in_mlflow(server, "w") == in_file(tmp_path, "w") == [(0, 0), (1, 1), (2, 2)]
 
 
-async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, server, monkeypatch):
+async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, server, monkeypatch):  # noqa: F811
     monkeypatch.setattr(trackers, "FINAL_SECONDS", 0.1)
     monkeypatch.setattr(server, "handle_async_request", lambda _: asyncio.Event().wait())
     async with controller(tmp_path, federation(1, 3, tracking=TRACKING)) as addresses:
@@ -114,7 +95,7 @@ async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, serv
     assert "too slow" in found["warnings"][0]["message"]
 
 
-def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):
+def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):  # noqa: F811
     """The history is that of an earlier release, which lacks some tables."""
     run = write_run(tmp_path / "state", STORED_ROUNDS, tracking=TRACKING)
     with tarfile.open(STORED_RUNS) as stored:
@@ -141,7 +122,7 @@ def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):
         (["--mlflow", "http://127.0.0.1"], "history.sqlite cannot be read"),
     ],
 )
-def test_track_says_what_is_missing(tmp_path, server, options, message):
+def test_track_says_what_is_missing(tmp_path, server, options, message):  # noqa: F811
     result = track(write_run(tmp_path / "run", 1), *options)
     assert result.exit_code != 0
     assert message in result.output

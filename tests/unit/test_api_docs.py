@@ -14,7 +14,7 @@ from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.status import ConditionType
 from metisfl.wire.limits import WARNING_REASON
-from metisfl_learner.harmless_warnings import ABOUT_VALUES, HARMLESS
+from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES, HARMLESS
 from metisfl_operator.reconcile.reasons import Reason
 
 ROOT = Path(__file__).parents[2]

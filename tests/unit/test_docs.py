@@ -13,14 +13,9 @@ import yaml
 
 from metisfl.spec import Federation
 from metisfl_cli.main import main
+from tests.support.doc_pages import PAGES, ROOT, SHOWN
 
-ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
-PAGES = sorted(
-    path
-    for pattern in ("*.md", "docs/**/*.md", "charts/*/README.md", "examples/*/README.md", "hack/README.md")
-    for path in ROOT.glob(pattern)
-)
 pages = pytest.mark.parametrize("page", PAGES, ids=lambda path: str(path.relative_to(ROOT)))
 
 
@@ -48,13 +43,6 @@ def test_make_targets_that_are_named_exist() -> None:
     named = {target for page in PAGES for target in re.findall(r"(?:`|^    )make ([a-z0-9-]+)", page.read_text(), re.M)}
     assert "run" in named
     assert named <= targets
-
-
-SHOWN = [
-    (page, name, text)
-    for page in PAGES
-    for name, text in re.findall(r"<!-- (\S+)[^>]* -->\n```\w+\n(.*?)```", page.read_text(), re.DOTALL)
-]
 
 
 @pytest.mark.parametrize(("page", "name", "text"), SHOWN, ids=[f"{page.name}-{name}" for page, name, _ in SHOWN])

@@ -21,7 +21,7 @@ from metisfl.spec import FederationSpec, SpecError
 from metisfl.spec.loading import FederationFile
 from metisfl_cli.main import main
 from metisfl_site.offers.settings import SiteSpec
-from tests.unit.test_docs import PAGES, ROOT, SHOWN
+from tests.support.doc_pages import PAGES, ROOT, SHOWN
 
 HEAD = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "a"}}
 GROUPS = {"learnerGroups": [{"name": "site", "replicas": 12, "storage": {}}]}

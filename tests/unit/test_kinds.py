@@ -15,7 +15,7 @@ from metisfl_cli.main import main
 from metisfl_driver.cluster import formatting
 from metisfl_driver.local.folder.ending import Ending
 from metisfl_operator.reconcile import conditions, status
-from tests.unit.federation.test_groups import federation
+from tests.support.grouped_federations import federation
 
 LEARNERS = {"name": "a", "replicas": 3}
 TABLE = {"columns": [{"name": "age"}]}

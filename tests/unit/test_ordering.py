@@ -5,7 +5,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.ordering import LONG, long_first
+from tests.support.ordering import LONG, long_first
 
 
 def test_the_long_files_and_folders_exist():

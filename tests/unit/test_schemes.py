@@ -15,7 +15,7 @@ from metisfl.wire.layout import Layout, TensorSpec
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms
-from tests.unit.federation.test_groups import federation
+from tests.support.grouped_federations import federation
 
 LAYOUT = Layout((TensorSpec("w", "float32", (3,), trainable=True),))
 SETTINGS = {

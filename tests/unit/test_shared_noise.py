@@ -9,7 +9,7 @@ from metisfl.federation.shared_steps import shared_step
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.shared_noise import DEVIATION, SharedStep, SharedSum
 from metisfl.spec import SpecError, parse_federation
-from tests.integration.in_process import federation
+from tests.support.in_process import federation
 
 SHARED = {
     "privacy": {

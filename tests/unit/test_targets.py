@@ -83,3 +83,8 @@ def test_a_file_or_a_marker_without_a_target_is_noticed():
     assert left_out([here], unit) == []
     assert left_out([here], unit, "slow") == [(str(here), "slow")]
     assert not is_selected(Path("tests/new/test_new.py"), [], selections("test-full"))
+
+
+def test_nothing_imports_from_a_test():
+    imports = re.compile(r"^\s*(?:from|import) tests[\w.]*(?:\.| import )test_", re.MULTILINE)
+    assert [file for file in ROOT.glob("tests/**/*.py") if imports.search(file.read_text())] == []

@@ -10,7 +10,7 @@ from metisfl.federation.terms import training_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.training import TrainingSettings
-from metisfl_controller.conductor.requested_round import RequestedRound
+from metisfl_controller.conductor.requests.requested_round import RequestedRound
 from metisfl_learner.aggregator.requests import training_request
 from metisfl_learner.learner import Progress, TrainingTask
 from metisfl_learner.tasks import execution

@@ -125,7 +125,7 @@ def _compare_with_sites(file: Path, sites: Path, overrides: tuple[str, ...]) -> 
     from metisfl_driver.local.definition import Definition, DefinitionError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.summary import escaped
+    from metisfl_site.offers.text.summary import escaped
 
     try:
         definition = Definition.read(file, overrides)

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     from metisfl_cli.offer_making import Code, Source
-    from metisfl_site.offers.keys import SiteCard
-    from metisfl_site.offers.offer import Offer
+    from metisfl_site.offers.format.keys import SiteCard
+    from metisfl_site.offers.format.offer import Offer
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 _FOLDER = click.Path(path_type=Path, file_okay=False, exists=True)
@@ -29,7 +29,7 @@ _SETTLING_SECONDS = 1.0
 def one_line_errors() -> Iterator[None]:
     """Problems with offers and files become a ClickException, whose text cannot control the terminal."""
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.summary import escaped
+    from metisfl_site.offers.text.summary import escaped
 
     try:
         yield
@@ -43,7 +43,7 @@ def one_line_errors() -> Iterator[None]:
 
 def _new_key(context: click.Context, _: click.Parameter, file: Path | None) -> None:
     if file is not None:
-        from metisfl_site.offers.keys import fingerprint, new_signing_key
+        from metisfl_site.offers.format.keys import fingerprint, new_signing_key
 
         with one_line_errors():
             key = new_signing_key(file)
@@ -116,8 +116,8 @@ def offer(
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.keys import read_signing_key
-    from metisfl_site.offers.offer import MAX_BYTES, TOO_LARGE, seal
+    from metisfl_site.offers.format.keys import read_signing_key
+    from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE, seal
 
     with one_line_errors():
         key, cards, now = read_signing_key(sign), read_cards(sites), datetime.now(UTC)
@@ -152,7 +152,7 @@ def offer(
 
 
 def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
-    from metisfl_site.offers.inbox import Inbox
+    from metisfl_site.offers.format.inbox import Inbox
 
     what, inbox = f"{offer.terms.study} as {offer.short_digest}, until {offer.expires:%Y-%m-%d}", Inbox(to, offer.site)
     if dry_run:
@@ -171,7 +171,7 @@ def _send(offer: Offer, sealed: bytes, to: str, *, dry_run: bool) -> None:
 def _read_back(study_id: str, sent: dict[str, bytes], to: str, *, withdraws: bool = False) -> None:
     """`sent`: by site. Raises OfferError."""
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.inbox import Inbox
+    from metisfl_site.offers.format.inbox import Inbox
 
     if "://" in to:  # A command that has read the index before this one wrote it needs a moment to replace it.
         time.sleep(_SETTLING_SECONDS)
@@ -185,8 +185,8 @@ def _withdraw(study: str, cards: dict[str, SiteCard], key: Ed25519PrivateKey, to
     from datetime import UTC, datetime
 
     from metisfl_cli.offer_making import offered_to
-    from metisfl_site.offers.inbox import Inbox
-    from metisfl_site.offers.offer import Withdrawal, seal
+    from metisfl_site.offers.format.inbox import Inbox
+    from metisfl_site.offers.format.offer import Withdrawal, seal
 
     study_id, sites = offered_to(study, to, list(cards))
     sent = {}
@@ -224,8 +224,8 @@ def _list(source: Source, code: Code) -> None:
     from metisfl.sites.study_terms import Script
     from metisfl_driver.submission.files import Reason
     from metisfl_driver.submission.records import looks_like_records
-    from metisfl_site.offers.code import files_of
-    from metisfl_site.offers.summary import escaped
+    from metisfl_site.offers.format.code import files_of
+    from metisfl_site.offers.text.summary import escaped
 
     files = files_of(code.archive)
     click.echo(f"code: {', '.join(files) or 'no files'}")

@@ -118,7 +118,8 @@ def init(
     from metisfl.spec import SpecError
     from metisfl.spec.problems import problems_of
     from metisfl.spec.reading.documents import yaml_text
-    from metisfl_site.offers import OfferError, confining, keys
+    from metisfl_site.offers import OfferError, confining
+    from metisfl_site.offers.format import keys
     from metisfl_site.offers.settings import Site
 
     if accepted_gaps and not confine:
@@ -209,8 +210,8 @@ def serve(folder: SiteFolder) -> None:
     import threading
 
     from metisfl_site.offers import OfferError
-    from metisfl_site.offers.problems import Problems
-    from metisfl_site.offers.service import Service
+    from metisfl_site.offers.serving.problems import Problems
+    from metisfl_site.offers.serving.service import Service
 
     logging.basicConfig(format="%(asctime)s %(message)s")
     logging.getLogger("metisfl_site.offers").setLevel(logging.INFO)
@@ -235,7 +236,7 @@ def list_studies(folder: SiteFolder) -> None:
     """Fetch new offers, and list all studies."""
     from metisfl.host.urls import redacted
     from metisfl_driver.display.columns import in_columns
-    from metisfl_site.offers.problems import Problems
+    from metisfl_site.offers.serving.problems import Problems
     from metisfl_site.offers.studies import labels
 
     settings = _fetched(folder)
@@ -265,8 +266,8 @@ def show(folder: SiteFolder, study: str, whole: bool, html: Path | None) -> None
     STUDY is a name, or the id that `list` shows if several studies have that name. Code is compared with code that you
     have approved before. Nothing of it is imported.
     """
-    from metisfl_site.offers.pages import study_page
-    from metisfl_site.offers.reading import Reading
+    from metisfl_site.offers.text.pages import study_page
+    from metisfl_site.offers.text.reading import Reading
 
     reading = Reading.of(folder, _fetched(folder), folder.find(study))
     if html is None:
@@ -387,7 +388,7 @@ def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) ->
 def report(folder: SiteFolder, html: Path | None) -> None:
     """Show who has decided what, what has left the site, and what remains of each limit."""
     from metisfl_site.offers.accounts import Account
-    from metisfl_site.offers.pages import report_page
+    from metisfl_site.offers.text.pages import report_page
 
     account = Account.of(folder, folder.settings())
     if html is None:
@@ -409,7 +410,8 @@ def clean(folder: SiteFolder, studies: tuple[str, ...], models: bool, dry_run: b
     model and the files that a study has saved in its working folder.
     """
     from metisfl.text import listed
-    from metisfl_site.offers import OfferError, cleaning
+    from metisfl_site.offers import OfferError
+    from metisfl_site.offers.serving import cleaning
 
     folder.settings()
     now, served, lines = datetime.now(UTC), folder.is_served(), 0
@@ -457,7 +459,7 @@ def _warn_unless_served(folder: SiteFolder) -> None:
 
 
 def _print(lines: Iterable[str], *, err: bool = False) -> None:
-    from metisfl_site.offers.summary import escaped
+    from metisfl_site.offers.text.summary import escaped
 
     for line in lines:
         click.echo(escaped(line), err=err)

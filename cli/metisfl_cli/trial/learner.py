@@ -21,7 +21,7 @@ from metisfl.spec import Federation, FederationSpec
 from metisfl.spec.training import TrainingSpec
 from metisfl.wire.capabilities import announced, refusal
 from metisfl.wire.layout import Buffer, Layout
-from metisfl_learner.devices import gpu_allocations, step_deviation
+from metisfl_learner.context.devices import gpu_allocations, step_deviation
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner

@@ -21,7 +21,7 @@ from metisfl.text import listed, plural, shortened
 from metisfl.wire.layout import Buffer, Layout, is_float, numpy_dtype
 from metisfl_cli.trial import extensions as trial_extensions
 from metisfl_cli.trial import learner as trial
-from metisfl_learner.devices import Placement
+from metisfl_learner.context.devices import Placement
 from metisfl_learner.private_training import PrivateTraining
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.terms import Terms

@@ -19,10 +19,10 @@ from metisfl_driver.local.definition import Definition
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_site.offers import OfferError, limits, review
-from metisfl_site.offers.code import files_of
 from metisfl_site.offers.conflicts import conflicts
 from metisfl_site.offers.description import Column, DatasetDescription, Description, Table, read_descriptions
-from metisfl_site.offers.statement import statement_of
+from metisfl_site.offers.format.code import files_of
+from metisfl_site.offers.format.statement import statement_of
 
 
 @dataclass

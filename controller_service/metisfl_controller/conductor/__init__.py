@@ -3,5 +3,5 @@
 `metisfl simulate` runs the same conductor, state machine and engine, but no server. Its driver makes the calls that the
 gRPC server makes for a learner (`learner_calls.py`).
 
-With protocol Asynchronous, earlier versions are served for as long as tasks refer to them (`served_versions.py`).
+With protocol Asynchronous, earlier versions are served while tasks refer to them (`versions/served_versions.py`).
 """

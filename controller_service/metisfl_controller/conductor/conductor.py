@@ -28,30 +28,30 @@ from metisfl_controller.aggregation.noisy import effective_aggregation
 from metisfl_controller.aggregation.registry import kernels_of, usual_kernels
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.clock import Clock
-from metisfl_controller.conductor.active_time import ActiveTime
 from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.code_check import CodeCheck
-from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.fold_order import FoldOrder, order_of
-from metisfl_controller.conductor.gauges import update_gauges, update_learner_metrics, update_model_metrics
 from metisfl_controller.conductor.handover import Handover
-from metisfl_controller.conductor.member_examples import member_examples
-from metisfl_controller.conductor.monitor import Monitor
-from metisfl_controller.conductor.privacy import PrivacyAccount
-from metisfl_controller.conductor.requested_round import RequestedRound
-from metisfl_controller.conductor.round_requests import RoundRequests
+from metisfl_controller.conductor.learners.code_check import CodeCheck
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.learners.member_examples import member_examples
+from metisfl_controller.conductor.learners.task_messages import task_message
+from metisfl_controller.conductor.monitoring.active_time import ActiveTime
+from metisfl_controller.conductor.monitoring.gauges import update_gauges, update_learner_metrics, update_model_metrics
+from metisfl_controller.conductor.monitoring.monitor import Monitor
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
+from metisfl_controller.conductor.requests.requested_round import RequestedRound
+from metisfl_controller.conductor.requests.round_requests import RoundRequests
 from metisfl_controller.conductor.schemes import training_and_summation
-from metisfl_controller.conductor.serving import Serving
 from metisfl_controller.conductor.summation.interface import Summation
 from metisfl_controller.conductor.tables.analyses import Analyses
 from metisfl_controller.conductor.tables.given_preparation import GivenPreparation
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.host import Services
-from metisfl_controller.conductor.task_messages import task_message
-from metisfl_controller.conductor.update_writer import UpdateWriter
-from metisfl_controller.conductor.upload_validation import UploadValidator
-from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.conductor.versions.fold_order import FoldOrder, order_of
+from metisfl_controller.conductor.versions.serving import Serving
+from metisfl_controller.conductor.versions.update_writer import UpdateWriter
+from metisfl_controller.conductor.versions.upload_validation import UploadValidator
+from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_controller.output.delivery import Delivery

@@ -14,7 +14,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.wire.unsent import FrozenSection
 from metisfl_controller.aggregation.mapped import mapped_file
-from metisfl_controller.conductor.task_messages import stop_message
+from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import StoredVersion
 from metisfl_controller.state.registry import Registry

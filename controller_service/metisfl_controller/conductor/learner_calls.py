@@ -33,8 +33,8 @@ from metisfl.wire.limits import MAX_DELAYED_HEARTBEATS, MAX_ERROR_CHARACTERS
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.conductor.connections import StreamRefusedError, TaskStream
-from metisfl_controller.conductor.earlier_releases import warn_of_release
+from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
+from metisfl_controller.conductor.learners.earlier_releases import warn_of_release
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.registry import JoinRefusedError, Learner, UnknownLeaseError
 from metisfl_controller.transfers.checks import UploadError, check_evaluation

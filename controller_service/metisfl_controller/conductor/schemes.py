@@ -9,8 +9,8 @@ from metisfl.schemes import Scheme
 from metisfl.spec import FederationSpec
 from metisfl.spec.noise import Noise
 from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.summation.ckks import CkksSummation
 from metisfl_controller.conductor.summation.clear import ClearSummation
 from metisfl_controller.conductor.summation.interface import Summation
@@ -18,7 +18,7 @@ from metisfl_controller.conductor.summation.masked import MaskedSummation
 from metisfl_controller.conductor.summation.noisy import NoisySummation
 from metisfl_controller.conductor.summation.restarted import RestartedSummation
 from metisfl_controller.conductor.summation.swarm import SwarmSummation
-from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds.training.masked.training import MaskedTraining
 from metisfl_controller.rounds.training.swarm.training import SwarmTraining
 from metisfl_controller.rounds.training.synchronous.restarted import RestartedTraining

@@ -37,8 +37,8 @@ from metisfl.metrics.pooled import AUC, CALIBRATION, CONFUSION_MATRIX
 from metisfl.spec.termination import MetricSource
 from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
-from metisfl_controller.conductor.activities import Activity
 from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.learners.activities import Activity
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus

@@ -19,8 +19,8 @@ from metisfl.wire.layout import Layout, LayoutError
 from metisfl.wire.limits import MAX_HELD_TASKS, PROTOCOL_VERSION
 from metisfl.wire.unsent import UnsentTensors
 from metisfl_controller.conductor.conductor import Conductor
-from metisfl_controller.conductor.connections import StreamRefusedError, TaskStream
 from metisfl_controller.conductor.learner_calls import LearnerCalls
+from metisfl_controller.conductor.learners.connections import StreamRefusedError, TaskStream
 from metisfl_controller.security.audit import Action, Audit
 from metisfl_controller.security.authorization import Authorizer, NotAdmittedError
 from metisfl_controller.server.attachments import AT_A_TIME, Attachments

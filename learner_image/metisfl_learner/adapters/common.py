@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from metisfl_learner.learner import LearnerContext
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 EVALUATION_BATCH = 512
 """Examples in a batch that is only evaluated."""

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from metisfl_learner.array_stores import ArrayStore
-from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import Array, LearnerContext
+from metisfl_learner.state.array_stores import ArrayStore
+from metisfl_learner.state.checkpoints import Checkpoints
 
 
 class KeptArrays:

@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from metisfl_learner.adapters.array_gradients import ArrayGradients
 from metisfl_learner.adapters.common import class_labels
 from metisfl_learner.adapters.logits import add_outputs
+from metisfl_learner.checks.training_checks import check_steps
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -24,7 +25,6 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.pooling import PooledMetrics, pooled_names
-from metisfl_learner.training_checks import check_steps
 
 Examples = tuple[Array, Array]
 """Inputs and targets, of the same length along their first axis."""

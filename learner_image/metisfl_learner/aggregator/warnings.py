@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from metisfl.api import WarningDocument
 from metisfl.federation.names import WHOLE_GROUP
-from metisfl_learner.harmless_warnings import ABOUT_VALUES
-from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.warnings.harmless_warnings import ABOUT_VALUES
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
 def forward_warnings(of_group: Iterable[WarningDocument], pending: PendingWarnings) -> None:

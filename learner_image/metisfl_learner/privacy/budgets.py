@@ -17,10 +17,10 @@ from metisfl.shared_noise import DEVIATION, SharedStep
 from metisfl.sites.budget_file import FILE, Account, BudgetFile, bounds_persons, largest, total
 from metisfl.sites.record import OWN_BUDGET, Record
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.record import SiteRecord, fatal_if_unusable
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import OutOfBudgetError
+from metisfl_learner.warnings.pending_warnings import Warn
 
 _HELD_OUT = "/held-out"
 """Follows the federation's UID in the account of its held-out rows. A data set's record adds up all accounts, because

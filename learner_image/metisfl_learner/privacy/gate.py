@@ -19,9 +19,9 @@ from metisfl.metrics.pooled import AUC, CALIBRATION, POOLED_METRICS, sums_of
 from metisfl.metrics.private import METRICS, NOISY_COUNTS
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError, ReportedError, shareable_text
 from metisfl_learner.learner import LearnerContext
-from metisfl_learner.pending_warnings import PendingWarnings, Warn
 from metisfl_learner.privacy.budgets import Budgets, Charge, Steps
 from metisfl_learner.privacy.ledger import EVALUATING, TRAINING, Ledger, fields_of
 from metisfl_learner.privacy.noisy_answers import NoisyAnswers
@@ -30,8 +30,8 @@ from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import Rules
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.terms import Terms
-from metisfl_learner.usage import Usage
 from metisfl_learner.user_code.checks import LearnerError
+from metisfl_learner.warnings.pending_warnings import PendingWarnings, Warn
 
 if TYPE_CHECKING:
     from metisfl.sites.record import Record

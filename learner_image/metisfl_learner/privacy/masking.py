@@ -28,11 +28,11 @@ from metisfl.secure_aggregation.weights import accumulated_steps, relative_weigh
 from metisfl.wire.announcements import from_message, to_message
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.masked import is_quantised, masked_parts, masked_sections, masked_values, packing_of
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.protection import Protection, model_digest
 from metisfl_learner.terms import Terms
 from metisfl_learner.updates.encoder import Content, UpdateEncoder
 from metisfl_learner.updates.results import Result
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 @dataclass(eq=False)

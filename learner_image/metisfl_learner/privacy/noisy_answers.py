@@ -25,12 +25,12 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import largest, read_checked, write_checked
 from metisfl.wire.layout import Buffer
 from metisfl.wire.sums import SumError, Summands
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.budgets import Answer, Budgets, Steps
 from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.record import fatal_if_unusable
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.checks import OutOfBudgetError
+from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.tables.private_statistics import PrivateQuestion

@@ -14,7 +14,6 @@ from metisfl.tables.quantiles import MAX_STEPS
 from metisfl.tables.questions import Moments, Presence, Ranges, ValuePresence, read_question
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.budgets import Budgets
 from metisfl_learner.privacy.ledger import Ledger
@@ -22,6 +21,7 @@ from metisfl_learner.privacy.noisy_answers import NoisyAnswers
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.terms import Terms
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
 @dataclass(eq=False)

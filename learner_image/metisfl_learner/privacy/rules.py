@@ -19,9 +19,9 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.proto.v1 import model_pb2
 from metisfl.shared_noise import SharedStep
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.options import could_filter, could_rename
 from metisfl_learner.terms import Terms, has_expressions
+from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.secure_aggregation.identities import Identities

@@ -18,13 +18,13 @@ from metisfl.wire.capabilities import IDENTITY_KEYS, Need
 from metisfl.wire.layout import Layout
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Weights
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.ckks import Ckks
 from metisfl_learner.privacy.guarantees import FILE, Guarantees
 from metisfl_learner.privacy.masking import Comparison, Masks
 from metisfl_learner.privacy.protection import Clear, Protection
 from metisfl_learner.privacy.swarm import Swarm
 from metisfl_learner.terms import Terms
+from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     from metisfl.sites.policy import MaskingPolicy

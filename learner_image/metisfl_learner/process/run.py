@@ -22,13 +22,13 @@ from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import PROTOCOL_VERSION
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.transport import supported_codecs, supported_compressions
+from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import Retries
-from metisfl_learner.example_sets.records import TrainedExamples, compare_with_peers
+from metisfl_learner.context.persons import SitePersons
 from metisfl_learner.exits import ExitCode, FatalError, unexpected
 from metisfl_learner.learner import Capability, Learner
-from metisfl_learner.persons import SitePersons
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.garbage import rare_collections
 from metisfl_learner.process.settings import Settings

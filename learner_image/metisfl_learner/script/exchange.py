@@ -31,8 +31,8 @@ import numpy as np
 from metisfl.variables import LearnerVariable
 from metisfl.wire.layout import TensorSpec, numpy_dtype
 from metisfl.wire.tensor_files import header, mapped, pieces, read_header, widest_first
+from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Array, PartitionPlace, Weights
-from metisfl_learner.parameters import Parameters
 
 Message: TypeAlias = dict[str, Any]
 

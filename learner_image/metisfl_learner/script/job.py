@@ -19,11 +19,11 @@ from pathlib import Path
 
 from metisfl.script_command import Command
 from metisfl.variables import LearnerVariable, inherited
-from metisfl_learner.confinement_advice import about_scripts
-from metisfl_learner.example_sets.description import LearnerExamples
+from metisfl_learner.checks.confinement_advice import about_scripts
+from metisfl_learner.checks.example_sets.description import LearnerExamples
+from metisfl_learner.context.parameters import Parameters, unobserved
 from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.learner import LearnerContext, Progress
-from metisfl_learner.parameters import Parameters, unobserved
 from metisfl_learner.script import process_guard
 from metisfl_learner.script.exchange import (
     CRASHED,

@@ -12,8 +12,8 @@ import shutil
 
 import numpy as np
 
-from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.state.checkpoints import Checkpoints
 
 FOLDER = "script-states"
 

@@ -14,8 +14,9 @@ import numpy as np
 from metisfl.script_command import SAVE_SECONDS, Command
 from metisfl.wire.tensor_files import mapped
 from metisfl_learner.adapters.common import metric_names
-from metisfl_learner.example_sets.comparison import compare_with_earlier
-from metisfl_learner.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same
+from metisfl_learner.checks.example_sets.comparison import compare_with_earlier
+from metisfl_learner.checks.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same
+from metisfl_learner.checks.training_checks import check_steps, warn_of_earlier_layout
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -30,7 +31,6 @@ from metisfl_learner.script.exchange import PROTOCOL, Message, Tensors
 from metisfl_learner.script.job import Job, ScriptError, described_status
 from metisfl_learner.script.kept_states import KeptStates
 from metisfl_learner.script.ranks import site_evaluation, training_metrics
-from metisfl_learner.training_checks import check_steps, warn_of_earlier_layout
 
 
 class ScriptLearner(Learner):

@@ -8,8 +8,8 @@ from collections.abc import Sized
 from typing import Any
 
 from metisfl_learner.adapters.best_values import BestValues
-from metisfl_learner.adapters.torch.step_sizes import step_sizes
-from metisfl_learner.example_sets.fingerprints import count_examples
+from metisfl_learner.adapters.torch.batch_sizes import step_sizes
+from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of

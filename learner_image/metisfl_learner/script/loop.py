@@ -19,8 +19,8 @@ from typing import Any, Self, TypeAlias
 import numpy as np
 
 from metisfl.wire.tensor_files import widest_first
-from metisfl_learner.example_sets.description import ExampleSet, LearnerExamples
-from metisfl_learner.example_sets.fingerprints import count_examples
+from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
+from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.learner import Evaluation
 from metisfl_learner.script.exchange import (
     ASKED_PARAMETERS,

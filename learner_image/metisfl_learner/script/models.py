@@ -12,9 +12,9 @@ import numpy as np
 from metisfl.wire.frames import section_checksum
 from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.buffers import buffers
+from metisfl_learner.checks.training_checks import has_large_integers
 from metisfl_learner.learner import Array, Weights
 from metisfl_learner.script.exchange import Settings
-from metisfl_learner.training_checks import has_large_integers
 
 
 class Model(Protocol):
@@ -65,7 +65,7 @@ class Model(Protocol):
 def complete(model: Any, evaluate: Callable[[], object] | None) -> None:
     """Let an evaluation create the tensors of a module's lazy layers. Raises what `evaluate` raises."""
     if evaluate is not None and hasattr(model, "named_parameters"):
-        from metisfl_learner.adapters.torch.lazy_layers import initialise_lazy_layers
+        from metisfl_learner.adapters.torch.tensors.lazy_layers import initialise_lazy_layers
 
         initialise_lazy_layers(model, evaluate)
 

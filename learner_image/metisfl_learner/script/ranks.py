@@ -10,8 +10,8 @@ import numpy as np
 from metisfl.metrics.pooled import POOLED_METRICS
 from metisfl.text import listed
 from metisfl_learner.adapters.common import ExampleMeans
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.script.exchange import Message
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 def training_metrics(replies: Sequence[Message]) -> dict[str, float]:

@@ -10,8 +10,8 @@ from typing import Any
 from torch.utils.data import DataLoader
 from transformers import DefaultFlowCallback, TrainerCallback, TrainerControl
 
-from metisfl_learner.adapters.torch.step_sizes import step_sizes
-from metisfl_learner.example_sets.fingerprints import count_examples
+from metisfl_learner.adapters.torch.batch_sizes import step_sizes
+from metisfl_learner.checks.example_sets.fingerprints import count_examples
 from metisfl_learner.script.exchange import Exchange, Settings
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of

@@ -22,7 +22,6 @@ from metisfl_learner.connection.client import ControllerClient, StreamClosedErro
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
-from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.session.delayed_heartbeats import DelayedHeartbeats
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
@@ -37,6 +36,7 @@ from metisfl_learner.tasks.steps import admit
 from metisfl_learner.tasks.warnings import WarningSender
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.worker import Worker
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 ANSWER_SECONDS = 1.0
 """Time between Ready and further messages. If a stream is refused while a message is being written, gRPC reports an

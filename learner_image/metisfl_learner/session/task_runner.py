@@ -19,11 +19,11 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.script_command import PUBLISH_FACTOR
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
+from metisfl_learner.compat.members import documented
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
 from metisfl_learner.learner import Learner, TaskCancelled
-from metisfl_learner.members import documented
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.protection import Protection
 from metisfl_learner.privacy.rules import PolicyError

@@ -12,11 +12,11 @@ from metisfl.disclosure import persons
 from metisfl.host.extras import TABLES, lacking
 from metisfl.logs import ContextLogger
 from metisfl.wire.input_names import CLASSES, COLUMNS, NO_NAMES, InputNames
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.group_rows import GroupRows
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share, Splitting
+from metisfl_learner.warnings.pending_warnings import Warn
 
 if TYPE_CHECKING:
     import numpy as np

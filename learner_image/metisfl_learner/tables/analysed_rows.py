@@ -25,11 +25,11 @@ from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import is_missing
 from metisfl.wire.sums import Summands
 from metisfl_learner.exits import ConfidentialError
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
 from metisfl_learner.tables.splitting import Splitting
+from metisfl_learner.warnings.pending_warnings import Warn
 
 _LATE = "late"
 """Marks a record of rows that was made after earlier answers. The site may stop again before its warning arrives."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from metisfl.wire.sums import Summands
-from metisfl_learner.pending_warnings import PendingWarnings
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 if TYPE_CHECKING:
     from metisfl.sites.row_sets import UsedRows

@@ -18,12 +18,12 @@ import pyarrow.compute as pc
 import pyarrow.csv
 
 from metisfl.tables.threads import in_threads
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.cells import Cells, Request, Sheet, decoded
 from metisfl_learner.tables.errors import TableError, shown
 from metisfl_learner.tables.headings import HEAD_ROWS, best_match, find_headings, is_number
 from metisfl_learner.tables.numbers import MISSING_NUMBERS
 from metisfl_learner.tables.options import PREFIX
+from metisfl_learner.warnings.pending_warnings import Warn
 
 _SEPARATORS = ",;\t|"
 _HEAD_BYTES = 1 << 20

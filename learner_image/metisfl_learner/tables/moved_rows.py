@@ -14,9 +14,9 @@ from zipfile import BadZipFile
 import numpy as np
 
 from metisfl.logs import ContextLogger
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.digests import Digests
 from metisfl_learner.tables.split import Split
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 def watch_split(

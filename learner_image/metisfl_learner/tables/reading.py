@@ -16,7 +16,6 @@ from numpy.typing import NDArray
 from metisfl.spec.table import ColumnSpec, ColumnType, comparable
 from metisfl.tables.preparation import Columns, Preparation
 from metisfl.tables.threads import in_threads
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.categories import ABSENT, declares_labels, to_indices
 from metisfl_learner.tables.cells import BOOLEANS, Cells, Request, Sheet
 from metisfl_learner.tables.dates import to_days
@@ -27,6 +26,7 @@ from metisfl_learner.tables.labels import by_labels, contradict_codes, labels_of
 from metisfl_learner.tables.numbers import Notation, decimal_mark, legible_numbers, to_numbers
 from metisfl_learner.tables.options import PREFIX, ColumnOptions, FileOptions, column_key
 from metisfl_learner.tables.other_rows import refuse_dashes, refuse_summaries, refuse_words, without_notes
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 EVALUATE_ON = "table.evaluateOn"
 """The parameter that tells an evaluator which rows to use."""

@@ -12,9 +12,9 @@ from numpy.typing import NDArray
 
 from metisfl.spec.table import TableSpec
 from metisfl.tables.preparation import Preparation, is_missing
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.split import Split
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 class Examples(NamedTuple):

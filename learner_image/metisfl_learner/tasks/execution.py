@@ -23,12 +23,17 @@ from metisfl.wire.tensor_files import mapped
 from metisfl.wire.training import TrainingSettings
 from metisfl.wire.transport import LOSSLESS, Transport
 from metisfl.wire.unsent import FrozenSection
-from metisfl_learner.advice import advise
-from metisfl_learner.checkpoints import Checkpoints
-from metisfl_learner.example_sets.comparison import compare_train_and_test
-from metisfl_learner.example_sets.description import ExampleSet, LearnerExamples
-from metisfl_learner.example_sets.records import TrainedExamples
-from metisfl_learner.ignored_settings import ParameterCheck
+from metisfl_learner.checks.advice import advise
+from metisfl_learner.checks.example_sets.comparison import compare_train_and_test
+from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
+from metisfl_learner.checks.example_sets.records import TrainedExamples
+from metisfl_learner.checks.ignored_settings import ParameterCheck
+from metisfl_learner.checks.training_checks import observed_task
+from metisfl_learner.compat.members import documented
+from metisfl_learner.context.parameters import Parameters
+from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.timeline import Timeline
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import (
     Evaluation,
     Learner,
@@ -41,26 +46,21 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
-from metisfl_learner.lost_state import StateWarnings, ends_with_pod
-from metisfl_learner.members import documented
-from metisfl_learner.parameters import Parameters
-from metisfl_learner.pending_warnings import PendingWarnings
-from metisfl_learner.persons import PersonIds
 from metisfl_learner.private_training import PrivateTraining
-from metisfl_learner.seeds import seed_task
+from metisfl_learner.state.checkpoints import Checkpoints
+from metisfl_learner.state.seeds import seed_task
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tasks import private_results
 from metisfl_learner.tasks.local_baseline import LocalBaseline
 from metisfl_learner.terms import Terms
-from metisfl_learner.timeline import Timeline
-from metisfl_learner.training_checks import observed_task
 from metisfl_learner.updates.encoder import Content, Stores, UpdateEncoder
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
 from metisfl_learner.updates.share import Share
-from metisfl_learner.usage import Usage
 from metisfl_learner.user_code import checks, frozen
 from metisfl_learner.user_code.checks import Description, LearnerError, RaisedError
 from metisfl_learner.user_code.loading import EntrypointError, construct, explain
+from metisfl_learner.warnings.lost_state import StateWarnings, ends_with_pod
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 T = TypeVar("T")
 

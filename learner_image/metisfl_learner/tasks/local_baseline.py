@@ -9,12 +9,12 @@ from typing import TypeAlias
 
 from metisfl.proto.v1 import model_pb2
 from metisfl.wire.layout import Buffer
-from metisfl_learner.array_stores import ArrayStore
 from metisfl_learner.learner import Evaluation, Learner, TaskCancelled, TrainingTask, Weights
-from metisfl_learner.pending_warnings import Warn
 from metisfl_learner.privacy.rules import PolicyError
+from metisfl_learner.state.array_stores import ArrayStore
 from metisfl_learner.user_code import checks
 from metisfl_learner.user_code.loading import explain
+from metisfl_learner.warnings.pending_warnings import Warn
 
 Pack: TypeAlias = Callable[[str, Weights], Buffer]
 """Converts the weights that a method with this name returned to a flat buffer. Raises LearnerError."""

@@ -16,6 +16,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.shared_noise import SharedStep
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.rpc import AGGREGATOR
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Progress, TaskCancelled
 from metisfl_learner.privacy.budgets import Steps
@@ -26,7 +27,6 @@ from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.second_attempt import with_second_attempt
 from metisfl_learner.updates.results import ReceivedModel, Result, Trained
-from metisfl_learner.usage import Usage
 from metisfl_learner.user_code.checks import own_metrics
 
 

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_ERROR_CHARACTERS
-from metisfl_learner.pending_warnings import PendingWarning, PendingWarnings
+from metisfl_learner.warnings.pending_warnings import PendingWarning, PendingWarnings
 
 _Message = TypeVar("_Message", pb.LearnerMessage, pb.SumMessage)
 

@@ -24,8 +24,8 @@ import numpy as np
 from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.control_variates import STAMP, Stamp
 from metisfl.wire.layout import Buffer, Layout
-from metisfl_learner.array_stores import ArrayStore
 from metisfl_learner.learner import Array
+from metisfl_learner.state.array_stores import ArrayStore
 from metisfl_learner.updates.upload_state import UploadState
 from metisfl_learner.user_code.checks import LearnerError
 

@@ -15,7 +15,7 @@ from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Buffer, Layout
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport
-from metisfl_learner.array_stores import ArrayStore, MemoryStore
+from metisfl_learner.state.array_stores import ArrayStore, MemoryStore
 from metisfl_learner.updates.control_variates import ControlVariate
 from metisfl_learner.updates.error_feedback import ErrorFeedback
 from metisfl_learner.updates.steps import ClipNorm, Encode, Subtract, Update, UpdateStep

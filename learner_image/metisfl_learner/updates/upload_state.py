@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from metisfl_learner.array_stores import ArrayStore, Flat
+from metisfl_learner.state.array_stores import ArrayStore, Flat
 
 
 class UploadState:

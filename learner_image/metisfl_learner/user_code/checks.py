@@ -18,10 +18,10 @@ from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Buffer, Layout, LayoutError, is_float
 from metisfl.wire.limits import MAX_METRIC_NAME, MAX_METRICS, METRIC_NAME
 from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl_learner.compat.members import documented
+from metisfl_learner.context.persons import PersonIds, SitePersons
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.learner import Evaluation, Learner, Reusable, TrainingResult, TrainingTask, Weights
-from metisfl_learner.members import documented
-from metisfl_learner.persons import PersonIds, SitePersons
 from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.user_code import frozen
 

@@ -9,10 +9,10 @@ from metisfl.entrypoints import INTERMEDIARIES as INTERMEDIARIES
 from metisfl.entrypoints import ClassKind, CodeError
 from metisfl.entrypoints import explain as explain
 from metisfl.entrypoints import location as location
-from metisfl_learner.advice import advise
+from metisfl_learner.checks.advice import advise
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable
-from metisfl_learner.seeds import seed_construction
+from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tables.errors import TableError
 

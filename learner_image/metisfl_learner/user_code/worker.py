@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from metisfl_learner.devices import free_memory_of
+from metisfl_learner.context.devices import free_memory_of
 
 T = TypeVar("T")
 

@@ -64,6 +64,6 @@ The operator has no state of its own. This is where it keeps what it needs, and 
 - The model key: a Secret that the user creates. The sites choose the key; the operator only checks that it exists, and
   mounts it in the learners' pods.
 - Whether the federation uses a queue, and the nodes that Kueue has assigned: the annotation `metisfl.dev/placement` of
-  the controller's ConfigMap (`metisfl_operator.kueue`).
+  the controller's ConfigMap (`metisfl_operator.reconcile.kueue`).
 - `.status`: the Federation. Each pass rebuilds it from what it observes. `start_deadline.py` and `upgrades.py` read it.
 """

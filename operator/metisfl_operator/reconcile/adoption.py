@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import KIND, Federation
 from metisfl_operator import names
-from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile.observe import owned_by
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason

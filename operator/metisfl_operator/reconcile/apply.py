@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from metisfl.spec import KIND
-from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.names import logs_secret
 from metisfl_operator.reconcile.normalized import NormalizedObjects
 from metisfl_operator.reconcile.observe import Observed, owned_by

@@ -17,7 +17,7 @@ from metisfl.tls.certificate_set import Lifetimes, renewed, renewed_bootstraps
 from metisfl.tls.pem import CA_FILE, KeyPair, PemError, certificates_pem, is_for_host, read_certificates
 from metisfl.tls.verification import issuer_flaw, server_flaw
 from metisfl_operator import names
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources import cert_manager

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.spec import Federation
 from metisfl_operator import names
-from metisfl_operator.kueue.placement import Placement
 from metisfl_operator.reconcile.editions import Rollout
 from metisfl_operator.reconcile.existing import blocked_by_claims, class_conflict, fit_to_existing, settings_at_start
+from metisfl_operator.reconcile.kueue.placement import Placement
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.problem import Problem

@@ -5,7 +5,7 @@ from __future__ import annotations
 from metisfl.federation.names import keep_controller_command
 from metisfl.spec import KIND, Federation
 from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.conditions import find
 from metisfl_operator.reconcile.observe import Observed, read_status
 from metisfl_operator.reconcile.problem import Problem

@@ -8,7 +8,7 @@ from typing import Any
 from metisfl.spec import KIND, FederationSpec
 from metisfl.variables import ControllerVariable
 from metisfl_operator import names
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.resources.metadata import Manifest, Owner
 from metisfl_operator.resources.pod_settings import PodSettings
 

@@ -21,7 +21,7 @@ from metisfl.federation.continuation import continues
 from metisfl.spec import API_GROUP, Federation
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.ending import Ending, without_ending
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.configmap import accepted_federation

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from metisfl.api import FederationState
 from metisfl.spec.status import Condition, ConditionStatus, ConditionType
-from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Manifest
 

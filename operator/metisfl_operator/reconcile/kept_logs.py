@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from metisfl.federation.names import log_entry
 from metisfl_operator import names
-from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.observe import Observed, owned_by
 from metisfl_operator.resources.metadata import Manifest, Owner, decorated, metadata

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl.federation.names import MODEL_KEY_ENTRY, create_key_secret_command, mounted_key_secret
 from metisfl.spec import Federation
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile.problem import Problem
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Owner

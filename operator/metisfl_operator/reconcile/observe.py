@@ -13,8 +13,8 @@ from metisfl.spec import KIND, FederationSpec
 from metisfl.spec.security import TlsMode
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.controller_api import ControllerApi
-from metisfl_operator.kube import Kube
 from metisfl_operator.reconcile import pods
 from metisfl_operator.resources.claim import held_by
 from metisfl_operator.resources.metadata import Manifest, Owner

@@ -15,12 +15,8 @@ from metisfl.spec.constraints import cluster_problems, immutable_changes
 from metisfl.spec.federation import MANAGER
 from metisfl.spec.status import ConditionStatus, ConditionType, FederationStatus
 from metisfl_operator import names
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.controller_api import ControllerApi
-from metisfl_operator.kube import Kube, KubeError
-from metisfl_operator.kueue import stopping
-from metisfl_operator.kueue.admission import Admission, Gate
-from metisfl_operator.kueue.blocked import while_blocked
-from metisfl_operator.kueue.pod_sets import pod_sets
 from metisfl_operator.reconcile import start_deadline
 from metisfl_operator.reconcile.adoption import adopt
 from metisfl_operator.reconcile.announcements import Announcements
@@ -40,6 +36,10 @@ from metisfl_operator.reconcile.ending import Ending
 from metisfl_operator.reconcile.events import NORMAL, Notice, notices, record
 from metisfl_operator.reconcile.family import following_parent
 from metisfl_operator.reconcile.kept_logs import keep_logs
+from metisfl_operator.reconcile.kueue import stopping
+from metisfl_operator.reconcile.kueue.admission import Admission, Gate
+from metisfl_operator.reconcile.kueue.blocked import while_blocked
+from metisfl_operator.reconcile.kueue.pod_sets import pod_sets
 from metisfl_operator.reconcile.lifecycle import Lifecycle, lifecycle
 from metisfl_operator.reconcile.model_key import model_key_problem
 from metisfl_operator.reconcile.normalized import NormalizedObjects

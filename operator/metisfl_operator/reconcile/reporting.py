@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from metisfl.spec.status import FederationStatus
-from metisfl_operator.kube import Kube, KubeError
+from metisfl_operator.api_server.kube import Kube, KubeError
 from metisfl_operator.reconcile.status import status_manifest
 from metisfl_operator.resources.metadata import Owner
 

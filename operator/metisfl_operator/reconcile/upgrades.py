@@ -15,7 +15,7 @@ from pydantic import ValidationError
 from metisfl.spec import API_GROUP, Federation, FederationSpec
 from metisfl.spec.status import FederationStatus
 from metisfl_operator import names
-from metisfl_operator.kube import Kube
+from metisfl_operator.api_server.kube import Kube
 from metisfl_operator.reconcile import pods
 from metisfl_operator.reconcile.earlier_pods import settings_in_use
 from metisfl_operator.reconcile.observe import Observed

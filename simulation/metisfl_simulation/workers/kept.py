@@ -16,11 +16,11 @@ from typing import Any
 
 from metisfl import logs
 from metisfl.entrypoints import explain
-from metisfl_learner.devices import automatic_device
+from metisfl_learner.compat.members import documented
+from metisfl_learner.context.devices import automatic_device
 from metisfl_learner.learner import Learner, LearnerContext
-from metisfl_learner.members import documented
-from metisfl_learner.seeds import seed_construction
-from metisfl_learner.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
+from metisfl_learner.state.seeds import seed_construction
+from metisfl_learner.state.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
 
 _OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""

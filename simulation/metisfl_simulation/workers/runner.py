@@ -17,10 +17,10 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import announced
 from metisfl.wire.layout import Buffer, aligned_zeros
 from metisfl.wire.limits import ALIGNMENT
-from metisfl_learner.devices import free_memory_of, step_deviation
+from metisfl_learner.context.devices import free_memory_of, step_deviation
 from metisfl_learner.exits import FatalError
 from metisfl_learner.learner import Learner, LearnerContext, Reusable, TaskCancelled
-from metisfl_learner.snapshots import GlobalGenerator
+from metisfl_learner.state.snapshots import GlobalGenerator
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.failures import failure_of

@@ -17,8 +17,8 @@ from metisfl.sites import ledger
 from metisfl.text import plural
 from metisfl_site.offers import OfferError, limits
 from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format.offer import SHORT_DIGEST, Offer
 from metisfl_site.offers.journal import Entry, Event
-from metisfl_site.offers.offer import SHORT_DIGEST, Offer
 from metisfl_site.offers.settings import Site
 from metisfl_site.offers.studies import State, Study, labels
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from metisfl.sites.policy import PolicySpec
 from metisfl_site.offers import OfferError
 from metisfl_site.offers.child import read_in_child
-from metisfl_site.offers.offer import Offer
+from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.settings import Site
 
 FOLDER = "data"

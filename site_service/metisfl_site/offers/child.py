@@ -14,8 +14,8 @@ _SECONDS = 120
 
 
 def read_in_child(module: str, question: Mapping[str, Any], failure: str, seconds: float = _SECONDS) -> Any:
-    """Run a module of this package, which reads and writes JSON. Raises OfferError, which begins with `failure`."""
-    command = [sys.executable, "-P", "-m", f"{__package__}.{module}"]
+    """Run a module of `table_jobs`, which reads and writes JSON. Raises OfferError, which begins with `failure`."""
+    command = [sys.executable, "-P", "-m", f"{__package__}.table_jobs.{module}"]
     try:
         answer = subprocess.run(
             command, input=json.dumps(question), capture_output=True, text=True, timeout=seconds, check=True

@@ -16,7 +16,7 @@ from metisfl.spec.fields import ObjectName, SpecModel
 from metisfl_site.offers import OfferError, limits, settings
 from metisfl_site.offers.child import read_in_child
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.keys import SiteName
+from metisfl_site.offers.format.keys import SiteName
 from metisfl_site.offers.settings import Site
 
 KIND = "SiteDescription"

@@ -36,9 +36,10 @@ from metisfl.sites import SITE_KEY
 from metisfl.sites.ledger import LedgerError, LedgerFile, read_ledger
 from metisfl.spec.fields import SpecModel
 from metisfl.spec.reading.documents import yaml_text
-from metisfl_site.offers import OfferError, journal, keys, settings
-from metisfl_site.offers.inbox import Inbox, InboxError, checksum
-from metisfl_site.offers.offer import Offer, Withdrawal, unseal
+from metisfl_site.offers import OfferError, journal, settings
+from metisfl_site.offers.format import keys
+from metisfl_site.offers.format.inbox import Inbox, InboxError, checksum
+from metisfl_site.offers.format.offer import Offer, Withdrawal, unseal
 from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import (
     COMMANDS,

@@ -14,7 +14,7 @@ from typing import Any
 from pydantic import AwareDatetime, ConfigDict
 
 from metisfl.spec.fields import SpecModel
-from metisfl_site.offers.offer import Offer
+from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.studies import FINAL, Decider, State, Study
 
 FILE = "journal.jsonl"

@@ -24,7 +24,7 @@ from metisfl.spec.studies import analyses_json
 from metisfl_site.offers import OfferError, allowed_columns
 from metisfl_site.offers.child import read_in_child
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.offer import Offer
+from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.records import record_of
 from metisfl_site.offers.settings import Site
 from metisfl_site.offers.studies import Study

@@ -12,8 +12,8 @@ from metisfl.sites.study_terms import StudyTerms
 from metisfl_site.offers import OfferError, allowed_columns, review
 from metisfl_site.offers.child import read_in_child
 from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format.offer import Offer
 from metisfl_site.offers.journal import Entry, Event
-from metisfl_site.offers.offer import Offer
 from metisfl_site.offers.records import record_of
 from metisfl_site.offers.settings import Site
 

@@ -13,7 +13,7 @@ from metisfl.spec import SpecError
 from metisfl.spec.fields import ObjectName, Parameters, SpecModel
 from metisfl_site.confinement.gaps import Gap
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.keys import SiteName, coordinator_key, public_line
+from metisfl_site.offers.format.keys import SiteName, coordinator_key, public_line
 
 _Text = Annotated[str, StringConstraints(min_length=1, max_length=4096)]
 _VariableName = Annotated[str, StringConstraints(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", max_length=200)]

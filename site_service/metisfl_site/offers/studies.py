@@ -16,7 +16,7 @@ from pydantic import AwareDatetime
 
 from metisfl.spec.fields import SpecModel
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.offer import SHORT_DIGEST, Offer, Withdrawal
+from metisfl_site.offers.format.offer import SHORT_DIGEST, Offer, Withdrawal
 
 TELLING = timedelta(days=30)
 """How long the service tries to tell a controller that the site takes no part."""

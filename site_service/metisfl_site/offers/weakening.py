@@ -17,7 +17,7 @@ from metisfl.sites.record import limits_of
 from metisfl_site.offers.folder import DamageError, SiteFolder
 from metisfl_site.offers.journal import Entry, Event
 from metisfl_site.offers.settings import Site
-from metisfl_site.offers.summary import escaped
+from metisfl_site.offers.text.summary import escaped
 
 FILE = "served.json"
 

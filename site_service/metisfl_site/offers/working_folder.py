@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
-from metisfl_site.offers.code import unpack
+from metisfl_site.offers.format.code import unpack
 
 CODE, WORK = "code", "work"
 

@@ -26,7 +26,7 @@ from metisfl.api import FederationDocument, RoundDocument
 from metisfl.api.access import TOKEN_FILE, token_headers
 from metisfl_driver.cluster.access import Cluster
 from tests.cluster.sharing import Shared
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]
 RELEASE, RELEASE_NAMESPACE = "metisfl", "metisfl-system"

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.network_policies import Json, Peer, admits
+from tests.support.network_policies import Json, Peer, admits
 
 TABLE = Path("/proc/net/nf_conntrack")
 # The source of the reply is the pod behind a Service. Policies apply to that address and port.

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 import yaml
 
-from tests.integration.offers.consortium import Consortium
+from tests.support.consortium import Consortium
 
 
 @pytest.mark.slow

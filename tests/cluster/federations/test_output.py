@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.controller.object_store import serving
+from tests.support.object_store import serving
 
 
 def test_the_model_and_its_lineage_reach_an_object_store(

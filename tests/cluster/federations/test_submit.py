@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import metisfl
-from tests.cluster.test_images import pod, service
-from tests.package_index import write_wheel
+from tests.cluster.image_pods import pod, service
+from tests.support.package_index import write_wheel
 
 LEARNER = """
 import json

@@ -10,10 +10,10 @@ from itertools import product
 
 import numpy as np
 
-from tests.clinical import calibration_error, concordant_and_comparable
 from tests.combinations import model
 from tests.combinations.oracle.record import Record, assert_close
 from tests.combinations.plan import EVALUATOR, Plan, member_of
+from tests.support.clinical import calibration_error, concordant_and_comparable
 
 Metrics = Mapping[str, float]
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from tests import formulas
 from tests.combinations.journal import Entry
 from tests.combinations.oracle.record import Record
+from tests.support import formulas
 
 
 def result(record: Record, training: Entry) -> np.ndarray:

@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 from safetensors.numpy import load_file
 
-from tests import formulas
 from tests.combinations import model
 from tests.combinations.journal import Entry, Journal
 from tests.combinations.plan import DECRYPTED, EVALUATOR, Plan, member_of
+from tests.support import formulas
 
 
 @dataclass(frozen=True)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import ml_dtypes
 import numpy as np
 
-from tests import formulas
 from tests.combinations import model
 from tests.combinations.oracle import overlap
 from tests.combinations.oracle.record import Contribution, Record, assert_close
 from tests.combinations.plan import LEARNING_RATE, Plan
+from tests.support import formulas
 
 
 def check_inputs(record: Record) -> None:

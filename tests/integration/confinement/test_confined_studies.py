@@ -21,8 +21,8 @@ from metisfl_site.confinement.gaps import Gap
 from metisfl_site.offers import confining
 from tests.integration.confinement import unprivileged
 from tests.integration.confinement.targets import open_with, targets
-from tests.integration.offers.consortium import Consortium
-from tests.integration.offers.test_standing_sites import SITES, with_tutorial
+from tests.support.consortium import Consortium
+from tests.support.tutorial_sites import SITES, with_tutorial
 
 TEMPLATES = unprivileged.ROOT / "cli" / "metisfl_cli" / "templates"
 

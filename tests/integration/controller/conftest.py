@@ -29,8 +29,8 @@ from metisfl.wire.control_variates import Stamp
 from metisfl.wire.layout import Buffer, Layout, aligned_zeros
 from metisfl.wire.sections import Sections
 from metisfl.wire.transport import Transport, supported_codecs, supported_compressions
-from tests.kernels import compile_once
-from tests.waiting import until
+from tests.support.kernels import compile_once
+from tests.support.waiting import until
 
 # Before anything imports Numba; the controller keeps its kernels in the same folder.
 compile_once()

@@ -1,6 +1,6 @@
 """The addresses that the operator gives to a controller also work in a cluster with IPv6."""
 
-from tests.loopback import LOOPBACKS, answering
+from tests.support.loopback import LOOPBACKS, answering
 
 
 async def test_both_ports_answer_on_ipv4_and_ipv6(served):

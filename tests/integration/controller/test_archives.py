@@ -19,8 +19,8 @@ from metisfl.federation.partitions import PartitionPlan
 from metisfl_controller.state.export import export
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
-from tests.integration.controller.test_restarts import weights
-from tests.integration.controller.test_rules import go_on
+from tests.integration.controller.rule_rounds import go_on
+from tests.integration.controller.stored_weights import weights
 
 UID = "1f3c9a02-0000-4000-8000-000000000001"
 

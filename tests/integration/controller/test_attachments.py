@@ -21,14 +21,14 @@ from metisfl.proto.v1 import model_pb2
 from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_controller.aggregation import memory
-from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.server import upload_call
 from metisfl_controller.transfers.downloads import Download
 from metisfl_controller.transfers.uploads import Upload
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.connection import transfers
 from metisfl_learner.session import handlers
-from tests.integration import in_process
+from tests.support import in_process
 
 SMALL = {"w": np.arange(1000, dtype=np.float32)}
 LARGE = {"w": np.arange(600_000, dtype=np.float32)}

@@ -13,9 +13,9 @@ import safetensors.numpy
 
 from metisfl.archive import unpack
 from metisfl_learner import Evaluation
-from tests.integration.controller.test_warnings import get
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.test_groups_in_process import stepper
+from tests.support.controller_rest import get
+from tests.support.in_process import controller, federation, learn
+from tests.support.steppers import stepper
 
 # The model's values are the number of its version.
 OVERFITS = stepper(evaluate=lambda _, weights: Evaluation(10, {"loss": abs(float(weights["w"][0]) - 2)}))

@@ -14,9 +14,9 @@ from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_operator.metrics import OperatorMetrics
-from metisfl_operator.resync import watched
-from tests.prometheus import prometheus
-from tests.waiting import until
+from metisfl_operator.watching.resync import watched
+from tests.support.prometheus import prometheus
+from tests.support.waiting import until
 
 FOLDER = Path(__file__).parents[3] / "charts" / "metisfl" / "files" / "dashboards"
 DASHBOARDS = {file.stem.removeprefix("metisfl-"): json.loads(file.read_text()) for file in FOLDER.glob("*.json")}

@@ -17,8 +17,8 @@ from obstore.store import from_url
 from metisfl_controller.output import object_store as module
 from metisfl_controller.output.destination import DestinationError, ExistsError, ForbiddenError
 from metisfl_controller.output.object_store import ObjectStore, part_bytes
-from tests.integration.controller import object_store
-from tests.integration.controller.object_store import GET, LIST, PUT, serving
+from tests.support import object_store
+from tests.support.object_store import GET, LIST, PUT, serving
 
 MIB = 1 << 20
 URL = "s3://bucket/models"

@@ -13,7 +13,7 @@ from metisfl_controller.aggregation import memory
 from metisfl_controller.transfers import uploads
 from metisfl_controller.transfers.staging import StagingPool
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
-from tests.integration.in_process import controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 
 LEARNERS, PARAMETERS = 8, 50_000
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,14 +9,7 @@ from typing import Any
 import grpc.aio
 import pytest
 
-
-def edit(folder: Path, **spec: Any) -> None:
-    """As a kubelet does it: never seen half-written."""
-    path, unfinished = folder / "federation.json", folder / "unfinished"
-    document = json.loads(path.read_text())
-    document["spec"].update(spec)
-    unfinished.write_text(json.dumps(document))
-    unfinished.replace(path)
+from tests.integration.controller.edits import edit
 
 
 async def test_rounds_parameters_and_learners_change_under_way(training: Callable[..., Any], tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.integration.controller.test_edits import edit
+from tests.integration.controller.edits import edit
 
 CALLS = ("fsync", "fdatasync", "posix_fallocate", "pwrite", "rename", "replace", "unlink")
 LARGE = {"w": np.arange(1_000_000, dtype=np.float32)}

@@ -9,8 +9,8 @@ from safetensors.numpy import load_file
 
 from metisfl.spec.transport import CodecName
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.sending.test_differential_privacy import run
+from tests.support.in_process import controller, federation, learn
+from tests.support.noisy_learners import run
 
 MASKS = {"privacy": {"secureAggregation": {}}}
 

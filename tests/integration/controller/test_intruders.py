@@ -30,8 +30,8 @@ from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import FatalError
-from tests.integration.controller.test_edits import edit
-from tests.integration.controller.test_security import (
+from tests.integration.controller.edits import edit
+from tests.integration.controller.secured import (
     DENIED,
     SECONDS,
     UID,
@@ -39,7 +39,7 @@ from tests.integration.controller.test_security import (
     refused,
     secured,  # noqa: F401 - a fixture
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 DAY, HOUR = timedelta(days=1), timedelta(hours=1)
 

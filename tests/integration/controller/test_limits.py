@@ -32,7 +32,7 @@ from metisfl_bench.processes import BenchError
 from metisfl_controller.server.call_limits import MAX_CALLS, MAX_ENROLMENTS
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from tests.integration.controller.conftest import MODEL, WAIT_SECONDS, ControllerProcess, Player, Table
-from tests.waiting import until
+from tests.support.waiting import until
 
 ALONE = {"learnerGroups": [{"name": "a", "replicas": 1}], "termination": {"maxRounds": 3}}
 FILES = 256

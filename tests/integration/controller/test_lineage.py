@@ -11,7 +11,7 @@ import pytest
 from safetensors.numpy import load_file
 
 from tests.integration.controller.conftest import MODEL
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 async def play(table: Any, players: list[Any], tasks: list[Any], rounds: int) -> None:

@@ -7,9 +7,9 @@ import asyncio
 import numpy as np
 import pytest
 
-from tests.integration.controller.test_warnings import MASKS, get
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.test_groups_in_process import stepper
+from tests.support.controller_rest import MASKS, get
+from tests.support.in_process import controller, federation, learn
+from tests.support.steppers import stepper
 
 
 @pytest.mark.parametrize("spec", [{}, MASKS], ids=["clear", "masked"])

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.controller.object_store import GET, PUT, ObjectStore, serving
+from tests.support.object_store import GET, PUT, ObjectStore, serving
 
 
 @pytest.fixture

@@ -23,8 +23,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import SpecError, parse_federation
 from metisfl.spec.aggregation import AggregationRule
 from metisfl.spec.server_optimizer import ServerOptimizerType
-from tests import formulas
 from tests.integration.controller.conftest import WAIT_SECONDS, Arrays, Player, federation
+from tests.support import formulas
 
 T = TypeVar("T")
 

@@ -11,9 +11,9 @@ from sklearn.metrics import confusion_matrix, f1_score
 from metisfl_learner import Evaluation
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.session.task_tracker import TaskTracker
-from tests.integration.controller.test_warnings import get
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.test_groups_in_process import stepper
+from tests.support.controller_rest import get
+from tests.support.in_process import controller, federation, learn
+from tests.support.steppers import stepper
 
 SCREENING, CLINIC = ([0] * 8, [0] * 7 + [1]), ([1, 1, 1, 0], [1, 1, 1, 0])
 

@@ -14,9 +14,9 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire import frames
 from metisfl.wire.limits import CHUNK_BYTES
-from metisfl_controller.conductor.served_versions import ServedVersions
+from metisfl_controller.conductor.versions.served_versions import ServedVersions
 from metisfl_controller.state.store import Store
-from tests.waiting import until
+from tests.support.waiting import until
 
 Scenes = Callable[..., Any]
 

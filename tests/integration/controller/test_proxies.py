@@ -21,7 +21,7 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from tests.faults.federation import Proxy
 from tests.faults.run import play
 from tests.faults.scenario import Fault, Kind, Moment, Scenario
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 START_SECONDS = 20.0
 

@@ -13,7 +13,7 @@ import safetensors.numpy
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.state.store import Store
 from tests.integration.controller.conftest import MODEL
-from tests.waiting import until
+from tests.support.waiting import until
 
 GROUP = {"parent": {"federation": "whole", "group": "north"}, "training": {"proximalMu": "0.1"}}
 TRAINING = {"round": 7, "epochs": 3, "batchSize": 16, "learningRate": 1e-05, "proximalMu": 0.5, "seed": 99}

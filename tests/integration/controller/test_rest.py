@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -12,6 +11,8 @@ from typing import Any
 
 import httpx
 import pytest
+
+from tests.integration.controller.event_stream import events
 
 TOKEN = "a-token-of-some-length"
 HEADERS = {"X-Metisfl-Token": TOKEN}
@@ -32,38 +33,6 @@ def local(served: Callable[..., Any], tmp_path: Path) -> Callable[..., Any]:
             yield table, client
 
     return run
-
-
-class Events:
-    """Reads `GET /v1/events`, and adds up what it says."""
-
-    def __init__(self, lines: AsyncIterator[str]) -> None:
-        self._lines = lines
-        self.last_id = ""
-        self.state: dict[str, Any] = {}
-
-    async def next(self) -> dict[str, Any]:
-        async for line in self._lines:
-            if line.startswith("id: "):
-                self.last_id = line.removeprefix("id: ")
-            if line.startswith("data: "):
-                changes: dict[str, Any] = json.loads(line.removeprefix("data: "))
-                self.state |= changes
-                return changes
-        raise StopAsyncIteration
-
-    async def until(self, condition: Callable[[dict[str, Any]], Any]) -> None:
-        while not self.state or not condition(self.state):
-            await self.next()
-
-
-@asynccontextmanager
-async def events(client: httpx.AsyncClient, last_id: str = "", base: str = "") -> AsyncIterator[Events]:
-    headers = {"Last-Event-ID": last_id} if last_id else {}
-    async with client.stream("GET", f"{base}/v1/events", headers=headers) as response:
-        assert response.status_code == 200, await response.aread()
-        assert response.headers["content-type"].startswith("text/event-stream")
-        yield Events(response.aiter_lines())
 
 
 async def first_round(table: Any) -> list[Any]:

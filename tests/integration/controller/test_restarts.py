@@ -16,12 +16,9 @@ import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_controller.state.records import StateError
+from tests.integration.controller.stored_weights import weights
 
 Controllers = Callable[..., Any]
-
-
-def weights(value: float) -> dict[str, np.ndarray]:
-    return {"w": np.full((3, 4), value, np.float32), "steps": np.array(0), "none": np.zeros((0, 2))}
 
 
 async def test_killed_in_mid_round(controller: Controllers) -> None:

@@ -10,7 +10,7 @@ import pytest
 from safetensors.numpy import load
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from tests.robust_rules import ROBUST, UNWEIGHTED
+from tests.support.robust_rules import ROBUST, UNWEIGHTED
 
 LEARNERS = 7
 ATTACKER = "a-3"

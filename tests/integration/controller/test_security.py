@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -20,91 +18,27 @@ from metisfl.api.access import token_headers
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.tls.authority import new_key
 from metisfl.tls.certificate_set import Lifetimes, new_bootstrap
-from metisfl.tls.names import LearnerIdentity, server_name
-from metisfl.tls.pem import KeyPair, identity_of, key_pem
-from metisfl.tls.requests import make_request
+from metisfl.tls.names import LearnerIdentity
+from metisfl.tls.pem import KeyPair, identity_of
 from metisfl.wire import rpc
 from metisfl_controller.security.credentials import CredentialsError
-from metisfl_driver.local.folder.certificates import LIFETIMES, CertificateFolder
+from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_learner.connection.certificates import CertificateStore
 from metisfl_learner.connection.client import ControllerClient
-from tests.integration.controller.conftest import MODEL, Player, Table
-from tests.integration.controller.test_edits import edit
-from tests.unit.tls.openssl import AUTHORITY, CA, Maker
-
-UID = "0b0c2c33-3b3a-4e6f-9f0a-111111111111"
-SECONDS = 10
-
-
-@dataclass
-class Site:
-    """A machine with a bootstrap certificate, and a controller it can reach."""
-
-    table: Table
-    folder: Path
-    federation: str = UID
-
-    def channel(self, pair: KeyPair, roots: bytes | None = None) -> grpc.aio.Channel:
-        roots = (self.folder / "ca.crt").read_bytes() if roots is None else roots
-        credentials = grpc.ssl_channel_credentials(roots, pair.key, pair.certificate)
-        options = (*rpc.CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", server_name(self.federation)))
-        channel = grpc.aio.secure_channel(self.table.grpc, credentials, options=options)
-        self.table.channels.append(channel)
-        return channel
-
-    @property
-    def bootstrap(self) -> KeyPair:
-        return KeyPair((self.folder / "tls.crt").read_bytes(), (self.folder / "tls.key").read_bytes())
-
-    async def enrol(
-        self, ordinal: int | None = None, by: KeyPair | None = None, key: Any = None, instance: str = ""
-    ) -> KeyPair:
-        key = key or new_key()
-        request = pb.EnrollRequest(certificate_request=make_request(key), ordinal=ordinal, instance=instance)
-        channel = self.channel(by or self.bootstrap)
-        response = await rpc.ENROLL.stub(channel)(request, timeout=SECONDS)
-        return KeyPair(response.certificate_chain, key_pem(key))
-
-    def player(self, name: str, pair: KeyPair) -> Player:
-        group, _, ordinal = name.rpartition("-")
-        return Player(self.channel(pair), group, int(ordinal), MODEL, ("steps",))
+from tests.integration.controller.conftest import MODEL, Player
+from tests.integration.controller.edits import edit
+from tests.integration.controller.secured import (
+    DENIED,
+    SECONDS,
+    UID,
+    Site,
+    refused,
+    secured,  # noqa: F401 - fixture
+)
+from tests.support.openssl import AUTHORITY, CA, Maker
 
 
-@pytest.fixture
-def secured(served: Callable[..., Any], tmp_path: Path) -> Callable[..., Any]:
-    """`async with secured(**spec) as site`: a controller with TLS, and a machine of group a.
-
-    `age`: how long ago the certificates were issued.
-    """
-    certificates = CertificateFolder(tmp_path / "tls")
-
-    @asynccontextmanager
-    async def run(
-        settings: dict[str, str] | None = None,
-        lifetimes: Lifetimes = LIFETIMES,
-        age: timedelta = timedelta(0),
-        **spec: Any,
-    ) -> AsyncIterator[Site]:
-        certificates.prepare(UID, ["a", "b"], datetime.now(UTC) - age, lifetimes)
-        given = {"METISFL_TLS_DIR": str(certificates.controller), "METISFL_FEDERATION_UID": UID, **(settings or {})}
-        spec.setdefault("security", {"tls": {"mode": "Auto"}})
-        async with served(settings=given, **spec) as table:
-            yield Site(table, certificates.learners("a"))
-
-    return run
-
-
-@asynccontextmanager
-async def refused(code: grpc.StatusCode, words: str) -> AsyncIterator[None]:
-    with pytest.raises(grpc.aio.AioRpcError) as caught:
-        yield
-    assert (caught.value.code(), words in (caught.value.details() or "")) == (code, True), caught.value.details()
-
-
-DENIED, UNAUTHENTICATED = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED
-
-
-async def test_a_learner_enrols_joins_and_trains(secured: Callable[..., Any]) -> None:
+async def test_a_learner_enrols_joins_and_trains(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured(learnerGroups=[{"name": "a", "replicas": 1}], termination={"maxRounds": 1}) as site:
         player = site.player("a-0", await site.enrol(0))
         await player.enter()
@@ -115,7 +49,7 @@ async def test_a_learner_enrols_joins_and_trains(secured: Callable[..., Any]) ->
         await player.task("EVALUATE")
 
 
-async def test_a_bootstrap_certificate_opens_enroll_alone(secured: Callable[..., Any]) -> None:
+async def test_a_bootstrap_certificate_opens_enroll_alone(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured() as site:
         learner = site.player("a-0", await site.enrol(0))
         await learner.enter()
@@ -128,7 +62,7 @@ async def test_a_bootstrap_certificate_opens_enroll_alone(secured: Callable[...,
                 await call
 
 
-async def test_a_learner_cannot_speak_for_another(secured: Callable[..., Any]) -> None:
+async def test_a_learner_cannot_speak_for_another(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured() as site:
         pairs = [await site.enrol(ordinal) for ordinal in (0, 1)]
         victim, attacker = site.player("a-1", pairs[1]), site.player("a-1", pairs[0])
@@ -154,7 +88,7 @@ async def _uploaded(player: Player, task: pb.Task) -> None:
     await call.reply()
 
 
-async def test_a_used_up_bundle_is_refused(secured: Callable[..., Any]) -> None:
+async def test_a_used_up_bundle_is_refused(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured(learnerGroups=[{"name": "a", "replicas": 2}]) as site:
         key = new_key()
         first = await site.enrol(0, key=key)
@@ -168,7 +102,7 @@ async def test_a_used_up_bundle_is_refused(secured: Callable[..., Any]) -> None:
                 await site.enrol(ordinal)
 
 
-async def test_what_was_issued_survives_the_controller(secured: Callable[..., Any]) -> None:
+async def test_what_was_issued_survives_the_controller(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured() as site:
         pair = await site.enrol(0)
     async with secured() as site:
@@ -186,7 +120,7 @@ async def test_what_was_issued_survives_the_controller(secured: Callable[..., An
         await site.player("a-0", await site.enrol(0)).join()
 
 
-async def test_a_learner_is_shut_out_while_the_federation_runs(secured: Callable[..., Any], tmp_path: Path) -> None:
+async def test_a_learner_is_shut_out_while_the_federation_runs(secured: Callable[..., Any], tmp_path: Path) -> None:  # noqa: F811
     async with secured() as site:
         pair = await site.enrol(0)
         player = site.player("a-0", pair)
@@ -199,7 +133,7 @@ async def test_a_learner_is_shut_out_while_the_federation_runs(secured: Callable
             await site.player("a-0", pair).join()
 
 
-async def test_a_certificate_is_renewed_once(secured: Callable[..., Any]) -> None:
+async def test_a_certificate_is_renewed_once(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured() as site:
         first = await site.enrol(0)
         await site.player("a-0", await site.enrol(by=first)).join()
@@ -207,14 +141,15 @@ async def test_a_certificate_is_renewed_once(secured: Callable[..., Any]) -> Non
             await site.enrol(by=first)
 
 
-async def test_an_expired_bundle_is_refused_in_the_handshake(secured: Callable[..., Any]) -> None:
+async def test_an_expired_bundle_is_refused_in_the_handshake(secured: Callable[..., Any]) -> None:  # noqa: F811
     lifetimes = Lifetimes(server=timedelta(days=1), bootstrap=timedelta(minutes=1))
     async with secured(lifetimes=lifetimes, age=timedelta(minutes=2)) as site, refused(grpc.StatusCode.UNAVAILABLE, ""):
         await site.enrol(0)
 
 
 async def test_certificates_of_another_federation_are_refused_in_the_handshake(
-    secured: Callable[..., Any], tmp_path: Path
+    secured: Callable[..., Any],  # noqa: F811
+    tmp_path: Path,
 ) -> None:
     others = CertificateFolder(tmp_path / "others")
     others.prepare(UID, ["a"], datetime.now(UTC))
@@ -238,7 +173,8 @@ def token(tmp_path: Path) -> dict[str, str]:
 
 
 async def test_a_pod_enrols_once_and_once_the_operator_has_announced_it(
-    secured: Callable[..., Any], token: dict[str, str]
+    secured: Callable[..., Any],  # noqa: F811
+    token: dict[str, str],
 ) -> None:
     old, new = str(uuid.uuid4()), str(uuid.uuid4())
 
@@ -332,7 +268,7 @@ def with_issuer(folder: Path, issuer: KeyPair, ca: bytes) -> CertificateFolder:
     return certificates
 
 
-async def test_a_learner_without_tls_does_not_get_in(secured: Callable[..., Any]) -> None:
+async def test_a_learner_without_tls_does_not_get_in(secured: Callable[..., Any]) -> None:  # noqa: F811
     async with secured() as site, refused(grpc.StatusCode.UNAVAILABLE, ""):
         await site.table.player("a-0").join()
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import httpx
 
-from tests.integration.controller.test_rest import events
-from tests.waiting import until
+from tests.integration.controller.event_stream import events
+from tests.support.waiting import until
 
 SECRET = 0.73125
 """Of the learner that shares nothing; no other number looks like it."""

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
-from tests.integration.controller.proxy import Proxy, proxying
-from tests.waiting import until
+from tests.support.proxy import Proxy, proxying
+from tests.support.waiting import until
 
 SITE: dict[str, Any] = {
     "learner": {"entrypoint": "metisfl_learner.examples.breast_cancer:BreastCancerLearner"},

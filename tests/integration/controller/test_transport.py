@@ -15,7 +15,7 @@ from metisfl.wire import frames, rpc
 from metisfl.wire.codecs import Codec
 from metisfl.wire.limits import CHUNK_BYTES
 from tests.integration.controller.conftest import Player
-from tests.waiting import until
+from tests.support.waiting import until
 
 ELEMENTS = 400_000
 NOISE = np.random.default_rng(5).normal(size=(2, ELEMENTS)).astype(np.float32)

@@ -5,18 +5,16 @@ from __future__ import annotations
 import asyncio
 import io
 
-import httpx
 import numpy as np
 import pytest
 
 from metisfl.archive import unpack
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
-from tests.kernels import compile_once
+from tests.support.controller_rest import MASKS, get
+from tests.support.in_process import controller, federation, learn
+from tests.support.kernels import compile_once
 
 compile_once()
-
-MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 
 
 def sites(steps=(1, 1, 1), examples=(10, 10, 10)):
@@ -41,11 +39,6 @@ def sites(steps=(1, 1, 1), examples=(10, 10, 10)):
             return Evaluation(1, {"last": float(weights["w"][-1])})
 
     return Site
-
-
-async def get(addresses, path):
-    async with httpx.AsyncClient(base_url=f"http://{addresses['http']}", timeout=30) as client:
-        return (await client.get(path)).raise_for_status()
 
 
 async def run(folder, site, rounds=2, **spec):

@@ -12,8 +12,8 @@ from metisfl_controller.aggregation.mapped import is_mapped
 from metisfl_learner import TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy import ckks
-from tests.integration.encryption.support import CKKS, Site, expected, get, site, sites, until, version
-from tests.integration.in_process import SECONDS, controller, federation
+from tests.support.encrypted import CKKS, Site, expected, get, site, sites, until, version
+from tests.support.in_process import SECONDS, controller, federation
 
 THREE_OF_FOUR = {
     "protocol": {"synchronous": {"quorumPercent": 75}},

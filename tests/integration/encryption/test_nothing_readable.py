@@ -12,7 +12,7 @@ from metisfl import formats, read_model
 from metisfl.encryption.keys import ModelKey
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.exits import FatalError
-from tests.integration.encryption.support import (
+from tests.support.encrypted import (
     KEY,
     SCHEMES,
     SIZE,
@@ -27,7 +27,7 @@ from tests.integration.encryption.support import (
     until,
     version,
 )
-from tests.integration.in_process import controller, federation
+from tests.support.in_process import controller, federation
 
 OTHER_KEY = ModelKey(bytes(32))
 every_scheme = pytest.mark.parametrize("scheme", SCHEMES)

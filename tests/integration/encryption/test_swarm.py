@@ -14,7 +14,7 @@ from metisfl_controller.rounds.policies.weighting import WEIGHTINGS
 from metisfl_learner import TrainingResult
 from metisfl_learner.privacy.rules import Rules
 from metisfl_learner.privacy.swarm import Swarm
-from tests.integration.encryption.support import (
+from tests.support.encrypted import (
     SWARM,
     Site,
     examples,
@@ -26,7 +26,7 @@ from tests.integration.encryption.support import (
     until,
     version,
 )
-from tests.integration.in_process import controller, federation
+from tests.support.in_process import controller, federation
 
 ALL = [0, 1, 2]
 

@@ -14,8 +14,8 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.exits import ExitCode, FatalError
-from tests import pauses
-from tests.waiting import until
+from tests.support import pauses
+from tests.support.waiting import until
 
 HANGING = """
 import ctypes, pathlib, threading

@@ -15,7 +15,7 @@ from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.tasks import execution
 from tests.integration.learner.conftest import WAIT_SECONDS
-from tests.integration.learner.test_session import contents, train
+from tests.integration.learner.session_tasks import contents, train
 
 
 class InPlace(Learner):

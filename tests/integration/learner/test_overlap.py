@@ -13,7 +13,7 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.adapters.kept_arrays import KeptArrays
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 class Recording:

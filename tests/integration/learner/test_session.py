@@ -11,12 +11,12 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.wire import frames
 from metisfl.wire.capabilities import Capability, Need
 from metisfl_learner import Evaluation, Learner, TrainingResult
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
-from tests.waiting import until
+from tests.integration.learner.session_tasks import contents, train
+from tests.support.waiting import until
 
 # More than two chunks.
 ELEMENTS = 700_000
@@ -43,26 +43,7 @@ def model(value: float) -> dict[str, np.ndarray[Any, Any]]:
     return {"w": np.full(ELEMENTS, value, np.float32), "steps": np.array(7, np.int64)}
 
 
-def train(task_id: str, version: int, **fields: Any) -> pb.Task:
-    training = pb.Training(epochs=1, batch_size=4, learning_rate=0.1, seed=1)
-    return pb.Task(
-        task_id=task_id,
-        kind=pb.TASK_KIND_TRAIN,
-        round=version + 1,
-        model_version=version,
-        training=training,
-        **fields,
-    )
-
-
 STOP = pb.Task(kind=pb.TASK_KIND_STOP, reason="the target was met")
-
-
-def contents(controller: Any, received: Any) -> dict[str, Any]:
-    buffer = np.frombuffer(bytes(received.content), np.uint8)
-    assert received.checksum == frames.section_checksum(buffer.data)
-    views: dict[str, Any] = controller.layout.views(buffer)
-    return views
 
 
 async def test_initialise_train_evaluate_stop(controller: Any, attach: Any) -> None:

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.local.runs import FAKES, FEDERATION, REAL_FEDERATION, Starter
+from tests.support.coordinator import study  # noqa: F401 - a fixture
+from tests.support.local_runs import FAKES, FEDERATION, REAL_FEDERATION, Starter
 
 
 @pytest.fixture

@@ -16,24 +16,15 @@ from typing import Any
 
 import numpy as np
 import pytest
-import yaml
 from safetensors.numpy import load_file
 
-from tests.integration.local.runs import REAL_FEDERATION, Starter, processes_of
-from tests.waiting import eventually
+from tests.integration.local.aggregated import federation
+from tests.support.local_runs import Starter, processes_of
+from tests.support.waiting import eventually
 
 Arrays = Mapping[str, np.ndarray]
 
 pytestmark = pytest.mark.timeout(300)
-
-
-def federation(*groups: dict[str, Any], rounds: int, privacy: dict[str, Any] | None = None, **parameters: str) -> str:
-    document = yaml.safe_load(REAL_FEDERATION)
-    spec = document["spec"]
-    spec["learnerGroups"], spec["termination"] = list(groups), {"maxRounds": rounds}
-    spec["learner"]["parameters"] = parameters
-    spec["controller"], spec["privacy"] = {"keepVersions": 100}, privacy or {}
-    return str(yaml.safe_dump(document))
 
 
 def version(folder: Path, number: int) -> Arrays:

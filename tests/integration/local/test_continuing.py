@@ -10,19 +10,11 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from tests.integration.local.runs import Starter
-from tests.integration.local.test_aggregators import federation
+from tests.integration.local.aggregated import federation
+from tests.integration.local.continued import DETERMINISTIC, result
+from tests.support.local_runs import Starter
 
 pytestmark = pytest.mark.timeout(300)
-
-DETERMINISTIC = ("--set", "aggregation.deterministic=true")
-
-
-def result(start: Starter, *options: str, output: str = "out") -> dict[str, Any]:
-    _, out, err = start("--no-progress", "--json", *DETERMINISTIC, *options, output=output).finish(140)
-    assert out, err
-    found: dict[str, Any] = json.loads(out.splitlines()[-1])
-    return found
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ import pytest
 from metisfl import RunError, read_model, run
 from metisfl.encryption.files import is_encrypted
 from metisfl.encryption.keys import contains_key
-from tests.integration.local.runs import Starter
-from tests.integration.local.test_aggregators import federation
-from tests.integration.local.test_continuing import result
+from tests.integration.local.aggregated import federation
+from tests.integration.local.continued import result
+from tests.support.local_runs import Starter
 
 pytestmark = pytest.mark.timeout(300)
 every_scheme = pytest.mark.parametrize("scheme", ["privacy.secureAggregation.type=Ckks", "topology.type=Swarm"])

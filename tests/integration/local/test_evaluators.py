@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from metisfl_driver.local.results.record import RunRecord
-from tests.integration.local.runs import report_data
+from tests.support.local_runs import report_data
 
 FEDERATION = """
 apiVersion: metisfl.dev/v1alpha1

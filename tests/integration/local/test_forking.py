@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from metisfl_driver.local.processes.group import ForkedProcess, Launch, ProcessGroup, RunningProcess
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux forks such processes safely")
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
-from tests.integration.in_process import controller, federation
+from tests.support.in_process import controller, federation
 
 ROWS = 40
 LEARNER = """

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
@@ -13,63 +10,10 @@ import pytest
 
 from metisfl.api import FederationState
 from metisfl.backoff import Backoff
-from metisfl.spec import Federation, load_federation
-from metisfl_driver.display.interface import Snapshot
-from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_driver.local.plan import HostSettings
-from metisfl_driver.local.results.outcome import Outcome
-from metisfl_driver.local.results.record import RunRecord
-from metisfl_driver.local.run import ReportWriter, run_federation
 from metisfl_driver.local.session import Limits, Session
-from tests.integration.local.runs import FAKES, FEDERATION, processes_of
-from tests.waiting import eventually
-
-
-@dataclass
-class Notes:
-    """A display that keeps what must not be missed."""
-
-    texts: list[str] = field(default_factory=list)
-
-    def open(self, federation: Federation, output: str) -> None:
-        """Nothing to show."""
-
-    def show_address(self, address: str) -> None:
-        """Nothing to show."""
-
-    def update(self, snapshot: Snapshot) -> None:
-        """Nothing to show."""
-
-    def note(self, text: str) -> None:
-        self.texts.append(text)
-
-    def close(self) -> None:
-        """Nothing to close."""
-
-
-def _no_report(record: RunRecord, target: Path) -> None:
-    target.write_text(record.ending)
-
-
-def run_with(
-    tmp_path: Path,
-    plan: dict[str, Any],
-    limits: Limits,
-    notes: Notes | None = None,
-    write_report: ReportWriter = _no_report,
-) -> tuple[Outcome, Notes]:
-    file = tmp_path / "federation.yaml"
-    file.write_text(FEDERATION)
-    federation = load_federation(file)
-    folder = RunFolder(tmp_path / "out")
-    uid = folder.prepare(federation, resume=False)
-    environment = dict(os.environ) | {"PYTHONPATH": str(FAKES), "FAKE_PLAN": json.dumps(plan)}
-    host = HostSettings(environment, 2, [tmp_path])
-    notes = notes or Notes()
-    try:
-        return run_federation(federation, folder, uid, host, notes, write_report, limits, notes.show_address), notes
-    finally:
-        assert processes_of(folder.root) == {}
+from tests.support.limited_runs import run_with
+from tests.support.local_runs import processes_of
+from tests.support.waiting import eventually
 
 
 def test_a_controller_that_falls_silent_ends_the_run(tmp_path: Path) -> None:

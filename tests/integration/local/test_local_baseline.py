@@ -10,8 +10,8 @@ import httpx
 import numpy as np
 
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
-from tests.kernels import compile_once
+from tests.support.in_process import controller, federation, learn
+from tests.support.kernels import compile_once
 
 compile_once()
 

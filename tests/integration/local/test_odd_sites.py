@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from metisfl_driver.local.results.record import RunRecord
-from tests.integration.local.runs import Starter
+from tests.support.local_runs import Starter
 
 FEDERATION = """
 apiVersion: metisfl.dev/v1alpha1

@@ -4,7 +4,7 @@ import json
 
 import metisfl
 from metisfl_driver.local.python_api import definition_of
-from tests.unit.learner.test_training_checks import LastValue
+from tests.support.last_value import LastValue
 
 LEARNER = """
 import json, os, sys

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.local.runs import Starter
+from tests.support.local_runs import Starter
 
 OTHER_PLATFORM = Path(__file__).parent / "other_platform"
 

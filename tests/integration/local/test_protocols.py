@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from metisfl_driver.local.results.record import RunRecord
-from tests.integration.local.runs import REAL_FEDERATION, Starter
+from tests.support.local_runs import REAL_FEDERATION, Starter
 
 FAST_SECONDS = 0.02
 """Of a batch; what slow learners take is beside the protocols."""

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from tests.combinations.commands import metisfl
-from tests.integration.local.test_study import finish
-from tests.published import EXAMPLE, EXPECTED, assert_values_of_r
+from tests.integration.local.finishing import finish
+from tests.support.published import EXAMPLE, EXPECTED, assert_values_of_r
 
 KEYS_OF_R = {"hazards": "stratified", "older": "subgroup", "by-age": "spline"}
 

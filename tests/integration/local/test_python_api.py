@@ -15,8 +15,8 @@ import pytest
 from jupyter_client.manager import KernelManager, start_new_kernel
 
 import metisfl
-from tests.integration.local.runs import processes_of
-from tests.waiting import eventually
+from tests.support.local_runs import processes_of
+from tests.support.waiting import eventually
 
 LEARNER = """
 import numpy as np

@@ -27,8 +27,8 @@ from metisfl.wire.layout import Layout
 from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.record import RunRecord
-from tests.integration.local.runs import Run, Starter, processes_of
-from tests.waiting import eventually
+from tests.support.local_runs import Run, Starter, processes_of
+from tests.support.waiting import eventually
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 

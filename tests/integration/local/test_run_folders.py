@@ -9,8 +9,8 @@ from click.testing import CliRunner
 from metisfl import read_model
 from metisfl.spec import load_federation
 from metisfl_cli.main import main
-from tests import commands
-from tests.waiting import eventually
+from tests.support import commands
+from tests.support.waiting import eventually
 
 
 def metisfl(*arguments):

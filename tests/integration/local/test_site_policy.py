@@ -11,7 +11,7 @@ import pytest
 from metisfl.federation import inheritance
 from metisfl.sites.ledger import read_ledger
 from metisfl_driver.bundle import BundleSpec, make_bundle, write_bundle
-from tests.integration.in_process import controller, federation
+from tests.support.in_process import controller, federation
 
 LEARNER = """
 import numpy as np

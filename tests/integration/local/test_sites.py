@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.integration.controller.proxy import proxying
-from tests.waiting import until
+from tests.support.proxy import proxying
+from tests.support.waiting import until
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "breast-cancer" / "federation.yaml"
 METISFL = (sys.executable, "-m", "metisfl")

@@ -14,7 +14,8 @@ from click.testing import CliRunner
 
 from metisfl_cli.main import main
 from tests.combinations.commands import metisfl
-from tests.waiting import eventually
+from tests.integration.local.finishing import finish
+from tests.support.waiting import eventually
 
 ROOT = Path(__file__).parents[3]
 
@@ -44,11 +45,6 @@ def edit(folder, change):
     document = yaml.safe_load((folder / "federation.yaml").read_text())
     change(document["spec"])
     (folder / "federation.yaml").write_text(yaml.safe_dump(document))
-
-
-def finish(process):
-    eventually(lambda: process.exit_status is not None, "the command ends", 280)
-    return process.exit_status
 
 
 def assert_terms(result, names, estimates, errors):

@@ -12,8 +12,8 @@ import pytest
 
 from metisfl.host.platforms import usable_processors
 from metisfl_driver.local.results.record import RunRecord
-from tests.integration.local.runs import Run, Starter, alive, report_data
-from tests.waiting import eventually
+from tests.support.local_runs import Run, Starter, alive, report_data
+from tests.support.waiting import eventually
 
 SLOW = {"round_seconds": 0.3}
 

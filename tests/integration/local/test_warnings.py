@@ -9,7 +9,7 @@ import pytest
 
 import metisfl
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import federation
+from tests.support.in_process import federation
 
 
 @pytest.mark.slow

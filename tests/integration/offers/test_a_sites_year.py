@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import yaml
 
-from tests.integration.offers.consortium import Consortium
+from tests.support.consortium import Consortium
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.slow]
 

@@ -12,8 +12,8 @@ import pandas as pd
 import pytest
 import yaml
 
-from tests import commands
-from tests.waiting import eventually
+from tests.support import commands
+from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs" / "start" / "consortium.md").read_text()

@@ -10,15 +10,12 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
-import yaml
 from safetensors.numpy import load_file
 
 from benchmarks.compare.children import CompareError
 from benchmarks.compare.isolation import in_namespace
-from tests.integration.offers.consortium import LEARNER, Consortium
-
-ROOT = Path(__file__).resolve().parents[3]
-SITES = ["site-a", "site-b", "site-c"]
+from tests.support.consortium import LEARNER, Consortium
+from tests.support.tutorial_sites import ROOT, SITES, with_tutorial
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -173,19 +170,6 @@ def test_pause_resume_known_code_and_decline_behind_a_launcher(consortium):
     group.site("site-a", "decline", "three")
     group.until(lambda: "declined" in (group.root / "three.log").read_text().lower(), "the coordinator is told")
     assert group.imports.read_text() == imports
-
-
-def with_tutorial(group, **changes):
-    """Gives the sites the tutorial's tables, and returns its spec."""
-    example = ROOT / "examples" / "own-data"
-    for name in ("learner.py", "model.py", "predict.py"):
-        shutil.copy(example / name, group.project)
-    for name in group.names:
-        dataset = {"parameters": {"data": str(example / "data" / f"hospital-{name[-1]}.csv")}, **changes}
-        group.edit(name, lambda spec, dataset=dataset: spec["datasets"]["values"].update(dataset))
-        group.serve(name)
-    spec = yaml.safe_load((example / "federation.yaml").read_text())["spec"]
-    return {"learner": spec["learner"] | {"dataset": "values"}, "table": spec["table"], "training": spec["training"]}
 
 
 def test_sites_get_a_usable_model_with_ckks_and_selection(consortium):

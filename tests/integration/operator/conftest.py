@@ -22,7 +22,7 @@ from helm_python import Config
 from kubernetes import client, config
 
 from metisfl_driver.cluster.crd import crd
-from metisfl_operator.kube import KubeClient
+from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import NetworkSettings, Settings
 from tests.integration.operator.control_plane import (
@@ -37,7 +37,7 @@ from tests.integration.operator.control_plane import (
     running_control_plane,
 )
 from tests.integration.operator.world import Controller, World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

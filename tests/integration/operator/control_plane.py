@@ -21,7 +21,7 @@ from typing import Any
 import yaml
 
 from metisfl_driver.cluster.crd import crd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 BINARIES = Path(os.environ.get("KUBEBUILDER_ASSETS") or Path(sys.prefix) / "kubernetes" / "bin")
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager")

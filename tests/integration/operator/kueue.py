@@ -12,7 +12,7 @@ from metisfl.api import FederationState
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.control_plane import CRDS, RefusedError
 from tests.integration.operator.world import PODS, World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 API = "/apis/kueue.x-k8s.io/v1beta2"
 QUEUE, PRIORITY = "kueue.x-k8s.io/queue-name", "kueue.x-k8s.io/priority-class"

@@ -12,7 +12,7 @@ from metisfl.tls.pem import KeyPair, certificates_pem, key_pem, pair, read_certi
 from metisfl_operator import names
 from tests.integration.operator.control_plane import RefusedError
 from tests.integration.operator.world import World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 AUTO: dict[str, Any] = {"tls": {"mode": "Auto", "certificateSeconds": 3 * 86_400}}
 

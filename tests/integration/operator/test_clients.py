@@ -17,11 +17,11 @@ from metisfl.api import FederationState
 from metisfl_cli.commands.pods import logs
 from metisfl_cli.commands.status import status
 from metisfl_driver.cluster import access
-from metisfl_operator.kube import KubeClient, KubeError
+from metisfl_operator.api_server.kube import KubeClient, KubeError
 from metisfl_operator.reconcile.kept_logs import BYTES_OF_EACH
 from tests.integration.operator.installation import CHART
 from tests.integration.operator.world import FEDERATION, World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1/namespaces"
 

@@ -14,8 +14,8 @@ import pytest
 from metisfl.api import FederationState
 from metisfl_driver.bundle import read_bundle
 from tests.integration.operator.world import FEDERATION, World
-from tests.unit.archive.test_archive import archive
-from tests.waiting import eventually
+from tests.support.archives import archive
+from tests.support.waiting import eventually
 
 Metisfl = Callable[..., str]
 

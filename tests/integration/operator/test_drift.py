@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from metisfl_operator.object_cache import ObjectCache
+from metisfl_operator.watching.object_cache import ObjectCache
 from tests.integration.operator.conftest import need
 from tests.integration.operator.world import PODS, World
 

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from metisfl.api import FederationState
 from metisfl.federation.source import source_sha256
+from tests.integration.operator.editions import FROM_CONFIG_MAP, end, look, pod_spec
 from tests.integration.operator.world import PODS, World
 
 RUNNING = {"demo-a": 2, "demo-b": 1, "demo-controller": 1}
 STOPPED = dict.fromkeys(RUNNING, 0)
-FROM_CONFIG_MAP = {"entrypoint": "pkg.mod:Class", "sourceRef": {"name": "code"}}
-
-
-def pod_spec(world: World, workload: str) -> dict[str, Any]:
-    spec: dict[str, Any] = world.space.get("statefulsets", workload)["spec"]["template"]["spec"]
-    return spec
 
 
 def variable(world: World, name: str) -> str | None:
@@ -29,17 +22,6 @@ def variable(world: World, name: str) -> str | None:
 def mounted_code(world: World) -> str:
     (name,) = (each["configMap"]["name"] for each in pod_spec(world, "demo-a")["volumes"] if "configMap" in each)
     return str(world.space.get("configmaps", name)["data"]["mod.py"])
-
-
-def look(world: World) -> None:
-    world.later()
-    world.reconcile()
-
-
-def end(world: World, state: FederationState, reason: str) -> None:
-    fields = {"current_round": 5, "committed_rounds": 5, "completion_time": world.clock[0]}
-    world.controller.says(state, reason=reason, message="it is over", **fields)
-    look(world)
 
 
 def restarts(world: World) -> None:

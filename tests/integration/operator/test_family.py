@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from metisfl.api import FederationState
-from tests.integration.operator.test_editions import FROM_CONFIG_MAP, end, look
+from tests.integration.operator.editions import FROM_CONFIG_MAP, end, look
 from tests.integration.operator.world import World
 
 CHILD = "demo-a-0"

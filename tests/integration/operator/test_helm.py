@@ -12,7 +12,7 @@ from helm_python.errors import HelmError
 
 from metisfl import __version__
 from tests.integration.operator.control_plane import CRDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 ROOT = Path(__file__).parents[3]
 SITE = ROOT / "charts" / "metisfl-site"

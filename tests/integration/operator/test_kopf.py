@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.integration.operator.control_plane import COLLECTION_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 FEDERATION: dict[str, Any] = {
     "apiVersion": "metisfl.dev/v1alpha1",

@@ -10,7 +10,7 @@ from metisfl_driver.cluster import federations
 from metisfl_driver.cluster.access import Cluster, ClusterError
 from metisfl_driver.cluster.diagnosis import Findings, diagnosis
 from metisfl_driver.cluster.formatting import details, state
-from metisfl_operator.kube import KubeClient, KubeError
+from metisfl_operator.api_server.kube import KubeClient, KubeError
 from metisfl_operator.reconcile import reconciler
 from metisfl_operator.reconcile.certificates import CertificatesError
 from metisfl_operator.reconcile.reasons import Reason
@@ -19,7 +19,7 @@ from tests.integration.operator import kueue
 from tests.integration.operator.control_plane import CRDS
 from tests.integration.operator.kueue import PRIORITY, QUEUE, TOLERATION, Queue, has_quota
 from tests.integration.operator.world import FEDERATION, PODS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 LEARNERS = PODS[:3]
 

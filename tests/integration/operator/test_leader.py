@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from metisfl_operator.kube import KubeClient, KubeError
-from metisfl_operator.lease import DURATION_SECONDS, HELD_SECONDS, Lease
+from metisfl_operator.api_server.kube import KubeClient, KubeError
+from metisfl_operator.election.lease import DURATION_SECONDS, HELD_SECONDS, Lease
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from metisfl.api import FederationState
 from metisfl.api.configuration import configuration_digest
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.world import PODS, World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def configuration(world: World) -> str:

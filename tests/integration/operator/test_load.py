@@ -12,7 +12,7 @@ import pytest
 from tests.integration.operator.conftest import need
 from tests.integration.operator.control_plane import PROGRAMS, running_control_plane
 from tests.integration.operator.world import FEDERATION
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 SECONDS = 10.0
 

@@ -2,34 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from metisfl.api import FederationState
-from metisfl_operator.object_cache import ObjectCache
-from tests.integration.operator.test_claims import CLAIM, GROUPS, again, owners, request
+from metisfl_operator.watching.object_cache import ObjectCache
+from tests.integration.operator.claims import CLAIM, GROUPS, again, owners, request
+from tests.integration.operator.orphans import objects, orphan
 from tests.integration.operator.world import World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
-KINDS = ("secrets", "configmaps", "persistentvolumeclaims", "services", "statefulsets", "networkpolicies")
 SELECTOR = {"metisfl.dev/federation": "demo", "app.kubernetes.io/component": "learner", "metisfl.dev/group": "a"}
-
-
-def objects(world: World) -> dict[tuple[str, str], dict[str, Any]]:
-    return {
-        (kind, name): world.space.get(kind, name)
-        for kind in KINDS
-        for name in world.space.names(kind)
-        if "demo" in name
-    }
-
-
-def orphan(world: World) -> None:
-    """What a backup tool restores: all objects, without their owner references."""
-    for kind, name in objects(world):
-        world.space.patch(kind, name, {"metadata": {"ownerReferences": None}})
-    world.space.delete("federations", "demo")
 
 
 def test_a_claim_that_the_statefulset_has_made_again_is_taken_over(world: World) -> None:

@@ -17,7 +17,7 @@ from metisfl.api import (
 )
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from tests.integration.operator.world import FEDERATION, PODS, World
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.quick

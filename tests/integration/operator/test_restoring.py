@@ -21,8 +21,8 @@ from metisfl_driver.cluster.access import Cluster, ClusterError
 from metisfl_driver.cluster.restoring import Archive, Claim, restore
 from tests.integration.operator.control_plane import free_port
 from tests.integration.operator.world import World
-from tests.unit.archive.test_archive import CONTENTS, archive
-from tests.waiting import eventually
+from tests.support.archives import CONTENTS, archive
+from tests.support.waiting import eventually
 
 Restore = Callable[[Path], None]
 POD = "restored-restore"

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.integration.operator.installation import CHART, own_values, replica
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 FEDERATION: dict[str, Any] = {
     "apiVersion": "metisfl.dev/v1alpha1",

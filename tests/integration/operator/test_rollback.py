@@ -13,7 +13,7 @@ from metisfl_driver.cluster.crd import crd
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
 from metisfl_operator.resources.rollback import FIELDS_ANNOTATION
 from tests.integration.operator.control_plane import CRDS, Server
-from tests.integration.operator.test_ownership import orphan
+from tests.integration.operator.orphans import orphan
 from tests.integration.operator.world import FEDERATION, World
 from tests.integration.released.conftest import (  # noqa: F401 - fixtures
     first_release,
@@ -22,7 +22,7 @@ from tests.integration.released.conftest import (  # noqa: F401 - fixtures
     third_release,
 )
 from tests.integration.released.release import Release
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 NOISE = {
     "privacy": {"differentialPrivacy": {"epsilon": "3"}},
@@ -44,7 +44,7 @@ RECONCILE = """
 import sys
 import metisfl_operator
 from kubernetes import config
-from metisfl_operator.kube import KubeClient
+from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import Settings
 

@@ -3,9 +3,9 @@
 import pytest
 
 from metisfl.api import FederationState
-from metisfl_operator import kube
-from metisfl_operator.object_cache import FOREIGN_SECONDS, ObjectCache
-from metisfl_operator.triggers import affected
+from metisfl_operator.api_server import kube
+from metisfl_operator.watching.object_cache import FOREIGN_SECONDS, ObjectCache
+from metisfl_operator.watching.triggers import affected
 
 
 @pytest.mark.parametrize("end", [FederationState.COMPLETE, FederationState.FAILED])

@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 
 from metisfl.api import FederationState, MetricValue
 from metisfl.spec.status import FederationStatus, MetricStatus
-from metisfl_operator.kube import KubeClient
+from metisfl_operator.api_server.kube import KubeClient
 from metisfl_operator.reconcile.observe import read_status
 from metisfl_operator.reconcile.reporting import write_status
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.status import status_of
 from metisfl_operator.resources.metadata import Owner
 from tests.integration.operator.world import World
-from tests.unit.operator.situations import situations
+from tests.support.operator_situations import situations
 
 
 def test_a_run_that_fails_without_metrics_is_told(world: World) -> None:

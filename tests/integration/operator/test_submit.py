@@ -9,11 +9,11 @@ import pytest
 
 import metisfl
 from metisfl.api import FederationState
-from tests.integration.operator.test_editions import end, look, pod_spec
+from tests.integration.operator.editions import end, look, pod_spec
 from tests.integration.operator.world import World
-from tests.unit.operator.pod_security import violations
+from tests.support.pod_security import violations
+from tests.support.waiting import eventually
 from tests.unit.submission.conftest import FEDERATION
-from tests.waiting import eventually
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from metisfl_driver.cluster.formatting import details, holds
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION, PODS
 from tests.integration.released.conftest import fifth_release  # noqa: F401 - a fixture
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 OLD = {"example.test/controller:1", "example.test/learner:1"}
 NEW = {"example.test/controller:2", "example.test/learner:2"}

@@ -21,7 +21,7 @@ import httpx
 
 from metisfl.api.access import token_headers
 from tests.integration.released.release import FIRST_RELEASE, ROOT, Release, release_in
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 STORED = Path(__file__).parent / "stored.tar.gz"
 ROUNDS = 5

@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.integration.released.release import FIFTH_RELEASE
 from tests.integration.released.store_fourth import STORED_FOURTH, Machine, storing, write_document
 from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 STORED_FIFTH = Path(__file__).with_name("stored_fifth.tar.xz")
 ARCHIVES = {"fourth_release": STORED_FOURTH, "fifth_release": STORED_FIFTH}

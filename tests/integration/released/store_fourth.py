@@ -31,14 +31,14 @@ import yaml
 from click.testing import CliRunner
 
 from metisfl.cli.main import main as command_line
-from tests import commands
 from tests.integration.released import interface, used_names
 from tests.integration.released.release import FOURTH_RELEASE, METISFL, ROOT, Release, output_of, release_in
 from tests.integration.released.store import read
 from tests.integration.released.store_runs import LEARNER, MASKS, ROUNDS, STORED_ROUNDS
 from tests.integration.released.store_third import PRIVATE, at_home
 from tests.integration.released.trial import JOIN, POLICY, TRIAL, write_sites
-from tests.waiting import eventually
+from tests.support import commands
+from tests.support.waiting import eventually
 
 STORED_FOURTH = Path(__file__).with_name("stored_fourth.tar.xz")
 INTERRUPTED = {"odds": 3, "hazards": 3, "risk": 5, "spread": 2}

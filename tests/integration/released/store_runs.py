@@ -23,7 +23,7 @@ import yaml
 from metisfl.api.access import token_headers
 from tests.integration.released.release import SECOND_RELEASE, Release, release_in
 from tests.integration.released.store import read
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 STORED_RUNS = Path(__file__).with_name("stored_runs.tar.gz")
 LEARNER = Path(__file__).with_name("step_learner.py")

@@ -26,7 +26,7 @@ import yaml
 from tests.integration.released.release import METISFL, THIRD_RELEASE, Release, release_in
 from tests.integration.released.store import read
 from tests.integration.released.store_runs import LEARNER, STORED_ROUNDS, kept, run_and_interrupt, write_federation
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 STORED_THIRD = Path(__file__).with_name("stored_third.tar.xz")
 SILOS = {"learnerGroups": [{"name": "silo", "replicas": 3}]}

@@ -25,7 +25,7 @@ from tests.integration.released.store_fourth import Machine, write_trial
 from tests.integration.released.store_runs import LEARNER, MASKS
 from tests.integration.released.store_third import CKKS, TABLE, copy_learners, write_tables
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
-from tests.waiting import until
+from tests.support.waiting import until
 
 EXAMPLE = ROOT / "examples" / "breast-cancer" / "federation.yaml"
 ROUNDS = 3

@@ -18,7 +18,7 @@ from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_fifth import ARCHIVES
 from tests.integration.released.store_fourth import MAX_TRAININGS, SITE, STATES, Machine
 from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 BEGUN = 2 * STORED_ROUNDS + 1
 """The trainings of `finished` and `halfway`."""

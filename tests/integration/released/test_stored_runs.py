@@ -15,7 +15,7 @@ from tests.integration.released.release import METISFL, assert_contains, output_
 from tests.integration.released.step_learner import STEP
 from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS, STORED_RUNS
 from tests.integration.released.store_third import STORED_THIRD
-from tests.kernels import compile_once
+from tests.support.kernels import compile_once
 
 RESUME = ("--output", "run", "--resume")
 RESTORE = ("--output", "restored", "--from", "archive.tar")

@@ -15,10 +15,10 @@ import pytest
 import yaml
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
-from tests.integration.encryption.support import get
-from tests.integration.in_process import SECONDS, controller, federation
 from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
 from tests.integration.released.store_third import NOISE, POLICIES, PRIVATE, STORED_THIRD, at_home
+from tests.support.encrypted import get
+from tests.support.in_process import SECONDS, controller, federation
 
 BEGUN, ALLOWED = 3, 5
 POLICY = ("--policy", "policy.yaml")

@@ -14,8 +14,8 @@ from safetensors.numpy import load_file
 
 from metisfl_learner import Evaluation, LearnerContext, Weights
 from metisfl_learner.adapters.numpy import NumpyLearner
-from tests.integration.in_process import controller, federation, learn
-from tests.kernels import compile_once
+from tests.support.in_process import controller, federation, learn
+from tests.support.kernels import compile_once
 
 compile_once()
 

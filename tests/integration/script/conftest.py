@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
-from tests.integration.local.test_coordinator import study
+from tests.integration.script.started_scripts import start
+from tests.support.coordinator import study
 
-__all__ = ["study"]
+__all__ = ["start", "study"]

@@ -13,7 +13,7 @@ from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoi
 from torch.distributed.fsdp import fully_shard
 
 from metisfl_learner import script
-from metisfl_learner.adapters.torch.shards import has_stale_shard
+from metisfl_learner.adapters.torch.tensors.shards import has_stale_shard
 
 torch.distributed.init_process_group("gloo")
 rank, model, place = torch.distributed.get_rank(), build(), script.context()

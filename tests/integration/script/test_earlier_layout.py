@@ -10,15 +10,17 @@ import pytest
 
 from metisfl_learner import TaskCancelled
 from metisfl_learner.exits import FatalError
-from tests.integration.in_process import controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 
 pytest.importorskip("torch")
 SLOW = pytest.mark.slow
 
 
 def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_path):
+    from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoint_wrapper
+
     from metisfl_learner.adapters.torch import TorchLearner
-    from tests.unit.learner.adapters.test_torch_identities import DATA, checkpoint_wrapper, network
+    from tests.support.renamed_parameters import DATA, network
 
     learners, running = [], []
 
@@ -74,8 +76,10 @@ def test_an_upgraded_learner_continues_and_another_model_is_still_refused(tmp_pa
 def test_a_new_federation_admits_an_earlier_release_if_its_result_is_right(
     tmp_path, first, send, spec, is_renamed, accepted
 ):
+    from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoint_wrapper
+
     from metisfl_learner.adapters.torch import TorchLearner
-    from tests.unit.learner.adapters.test_torch_identities import DATA, checkpoint_wrapper, network, renamed
+    from tests.support.renamed_parameters import DATA, network, renamed
 
     contexts = []
 

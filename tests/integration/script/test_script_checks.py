@@ -15,8 +15,8 @@ from metisfl_learner import script
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import ScriptLearner
 from tests.conformance.rounds import context, received
-from tests.integration.script.test_script_learner import task
-from tests.script_threads import scripts
+from tests.integration.script.started_scripts import task
+from tests.support.script_threads import scripts
 
 
 @pytest.fixture

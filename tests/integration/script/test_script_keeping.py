@@ -14,22 +14,11 @@ from metisfl_learner import script
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import ScriptLearner
 from tests.conformance.rounds import context, received
-from tests.integration.script.test_script_learner import task
-from tests.script_threads import scripts
+from tests.integration.script.crashes import Crash
+from tests.integration.script.started_scripts import task
+from tests.support.script_threads import scripts
 
 torch = pytest.importorskip("torch")
-
-
-class Crash:
-    """Raises once, when it is called for the `at`-th time."""
-
-    def __init__(self, at=0):
-        self.at, self.calls = at, 0
-
-    def __call__(self, *_, **__):
-        self.calls += 1
-        if self.calls == self.at:
-            raise RuntimeError("out of memory")
 
 
 def federate(folder, main, *, repeat=None, inexact=False, **settings):

@@ -12,8 +12,8 @@ import pytest
 from safetensors.numpy import load_file, save_file
 
 from metisfl.script_command import ENTRYPOINT
-from tests.integration.local.runs import alive
-from tests.integration.script.test_script_learner import SCRIPT, pids
+from tests.integration.script.started_scripts import SCRIPT, pids
+from tests.support.local_runs import alive
 
 # No site may run this command.
 LEARNER = {"entrypoint": ENTRYPOINT, "command": ["touch", "remote"], "parameters": {"command": "touch remote"}}

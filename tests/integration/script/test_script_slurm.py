@@ -19,10 +19,8 @@ import pytest
 from metisfl.script_command import Command
 from metisfl_learner.script.job import Job, ScriptError
 from tests.conformance.rounds import context
-from tests.integration.script.test_script_learner import SCRIPT, ZEROS, start, task
-from tests.waiting import eventually
-
-__all__ = ["start"]
+from tests.integration.script.started_scripts import SCRIPT, ZEROS, task
+from tests.support.waiting import eventually
 
 PROGRAMS = ("slurmctld", "slurmd", "sbatch", "unshare", "nsenter", "ip")
 pytestmark = [

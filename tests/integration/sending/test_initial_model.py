@@ -17,9 +17,10 @@ from safetensors.torch import save_file
 
 from metisfl.backoff import Backoff
 from metisfl_learner import Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.sending.test_sending import Network, Site, Tied, TiedSite, client_of, kind, run
-from tests.kernels import compile_once
+from tests.integration.sending.saved_models import saved
+from tests.integration.sending.sites import Network, Site, Tied, TiedSite, client_of, kind, run
+from tests.support.in_process import controller, federation, learn
+from tests.support.kernels import compile_once
 
 compile_once()
 
@@ -30,13 +31,6 @@ def still(self: Learner, weights: Any, task: Any) -> TrainingResult:
 
 
 Still, StillTied = kind(Site, train=still), kind(TiedSite, train=still)
-
-
-def saved(file: Path, module: torch.nn.Module, **changes: Any) -> dict[str, Any]:
-    """Write the module's state, without tensors that are None in `changes`; returns it as arrays."""
-    state = {name: tensor.clone() for name, tensor in module.state_dict().items()} | changes
-    save_file({name: tensor for name, tensor in state.items() if tensor is not None}, file)
-    return {name: tensor.numpy() for name, tensor in state.items() if tensor is not None}
 
 
 def assert_equal(got: Mapping[str, Any], expected: Mapping[str, Any]) -> None:

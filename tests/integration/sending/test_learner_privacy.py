@@ -16,7 +16,7 @@ from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl_controller.rounds.policies.selection.poisson import Poisson
 from metisfl_controller.rounds.policies.selection.policy import Candidate
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 
 SIZE, LEARNERS = 4000, 6
 

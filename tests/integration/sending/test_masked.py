@@ -15,16 +15,16 @@ from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.masking import Masks
-from tests.integration.in_process import SECONDS, controller, federation, learn
-from tests.integration.sending.test_initial_model import saved
-from tests.integration.sending.test_sending import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
-from tests.kernels import compile_once
-from tests.unit.secure_aggregation.sessions import identities
+from tests.integration.sending.masks import MASKS
+from tests.integration.sending.saved_models import saved
+from tests.integration.sending.sites import TRAINING, Network, Site, TiedSite, assert_same, client_of, kind, run
+from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.kernels import compile_once
+from tests.support.masking_sessions import identities
 
 compile_once()
 
 PARAMETERS = 1_000_000
-MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 
 Partial = kind(Site, send=("middle.*", "head.*"))
 """Its base is frozen, and its batch normalisation stays at the site."""

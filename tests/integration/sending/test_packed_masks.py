@@ -17,11 +17,11 @@ from metisfl_controller.conductor.summation.masking_steps import StepEncoder
 from metisfl_learner import Evaluation, Learner, LearnerContext, TrainingResult
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.masking import Masks
-from tests.integration.in_process import SECONDS, controller, federation, learn
-from tests.integration.sending.test_masked import MASKS
-from tests.integration.sending.test_sending import Site, assert_same, client_of, run
-from tests.kernels import compile_once
-from tests.unit.secure_aggregation.sessions import identities
+from tests.integration.sending.masks import MASKS
+from tests.integration.sending.sites import Site, assert_same, client_of, run
+from tests.support.in_process import SECONDS, controller, federation, learn
+from tests.support.kernels import compile_once
+from tests.support.masking_sessions import identities
 
 compile_once()
 

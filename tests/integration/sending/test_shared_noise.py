@@ -12,8 +12,8 @@ from metisfl.differential_privacy.budget import Budget
 from metisfl.federation.fixed_fields import FixedFieldsError, check_adopted, check_resumed, fixed_values
 from metisfl.spec import parse_federation
 from metisfl_learner import Capability, Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.sending.test_differential_privacy import run
+from tests.support.in_process import controller, federation, learn
+from tests.support.noisy_learners import run
 
 SIZE, ROUNDS = 100_000, 3
 

@@ -8,15 +8,11 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.sites.ledger import FILE, read_ledger
 from metisfl.sites.policy import PolicySpec
-from metisfl.sites.record import Record
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from metisfl_learner.privacy.gate import Gate
-from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
-from tests.integration.in_process import controller, federation, learn
+from tests.support.in_process import controller, federation, learn
+from tests.support.site_policies import entries, policy
 
 SPEC = {"learner": {"entrypoint": "any:Class", "parameters": {"data": "/other"}}, "training": {"batchSize": 8}}
 
@@ -32,15 +28,6 @@ class Adder(Learner):
 
     def evaluate(self, weights):
         return Evaluation(10, {"accuracy": 0.25, "row": 0.5, "rare": 1.0}, metric_examples={"rare": 1})
-
-
-def policy(folder, own=None, **spec):
-    rules, record = Rules(PolicySpec.model_validate(spec), own or {}), SiteRecord(Record(folder / "records"))
-    return Gate(rules=rules, ledger=Ledger(folder, required=True), record=record)
-
-
-def entries(folder, kind):
-    return [entry for entry in read_ledger(folder / FILE) if entry["kind"] == kind]
 
 
 async def status(addresses):

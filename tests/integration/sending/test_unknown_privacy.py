@@ -12,8 +12,8 @@ from metisfl.api import PrivacyDocument
 from metisfl.spec import parse_federation
 from metisfl_driver.local.folder.partitions import StoredPartitions
 from metisfl_learner import TrainingResult
-from tests.integration.in_process import federation
-from tests.integration.sending.test_differential_privacy import SIZE, Noisy, private, run
+from tests.support.in_process import federation
+from tests.support.noisy_learners import SIZE, Noisy, private, run
 
 PRIVATE = private(noiseMultiplier="4")
 

@@ -9,7 +9,7 @@ import pytest
 import safetensors.numpy
 
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.integration.in_process import controller, federation, learn
+from tests.support.in_process import controller, federation, learn
 
 
 def adding(prefix, step, told=None):

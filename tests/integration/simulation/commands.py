@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from tests import commands
+from tests.support import commands
 
 SECONDS = 100
 STATEFUL = {
@@ -27,7 +27,7 @@ STATEFUL = {
 class Project:
     folder: Path
     forked: bool
-    """See `tests.commands`."""
+    """See `tests.support.commands`."""
 
     @classmethod
     def create(

@@ -11,7 +11,7 @@ import pytest
 from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.record import RunRecord
 from tests.integration.simulation.commands import STATEFUL, Project
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 CUSTOM = {
     "aggregation": {"rule": "Custom", "custom": {"entrypoint": "clients:Momentum"}},

@@ -8,10 +8,8 @@ import json
 import shutil
 import sqlite3
 import tarfile
-import threading
 from collections import Counter
 from contextlib import asynccontextmanager, closing
-from dataclasses import replace
 
 import httpx
 import numpy as np
@@ -21,7 +19,6 @@ from click.testing import CliRunner
 
 from metisfl.analyses.sums import CensusOf
 from metisfl.archive import unpack
-from metisfl.extensions import Analysis, Question
 from metisfl.federation.terms import sharing_a_table
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.policy import PolicySpec
@@ -30,7 +27,6 @@ from metisfl.spec.studies import ENTRYPOINT
 from metisfl_cli.main import main
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
 from metisfl_controller.conductor.tables.sums.streams import SumStreams
-from metisfl_learner.adapters.statistics import StatisticsLearner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.gate import Gate
@@ -39,96 +35,22 @@ from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.process.run import run_learner
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.user_code.worker import Worker
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.sending.test_site_policy import entries, policy
-from tests.integration.tables.test_statistics_rounds import COLUMNS, MASKS, frame, short_grace  # noqa: F401
-from tests.integration.test_groups_in_process import running
-from tests.unit.analyses.in_memory import patients
-from tests.unit.secure_aggregation.sessions import identities
-from tests.waiting import eventually, until
+from tests.integration.tables.analysis_sites import HELD, HOLD, SPREAD, federation_of, get, site, spread, study
+from tests.integration.tables.statistics_sites import COLUMNS, MASKS, frame, short_grace  # noqa: F401
+from tests.support.analyses_in_memory import patients
+from tests.support.in_process import controller, federation, learn
+from tests.support.masking_sessions import identities
+from tests.support.site_policies import entries, policy
+from tests.support.steppers import running
+from tests.support.waiting import until
 
-SPREAD = f"{__name__}:Spread"
 FAST = {"protocol": {"synchronous": {"roundDeadlineSeconds": 1}}}
-HOLD, HELD = threading.Event(), threading.Event()
-
-
-class Spread(Analysis):
-    """The mean, and then the deviation around it. With `hold`, sites stop in step 2 while HOLD is set."""
-
-    def first(self):
-        return Question(power=1, centre=0.0)
-
-    def used(self, rows):
-        return rows.complete(self.parameters.get("complete", self.columns[0]))
-
-    def contribute(self, rows, question):
-        values = rows[self.columns[0]][self.used(rows)]
-        if len(values) and "raise" in self.parameters:
-            raise KeyError(f"secret {values[0]}")
-        if len(values) and question["power"] == 2 and HOLD.is_set():
-            HELD.set()
-            eventually(lambda: not HOLD.is_set(), "the test continues")
-        return {"n": len(values), "sum": ((values - question["centre"]) ** question["power"]).sum()}
-
-    def step(self, question, totals):
-        mean = totals["sum"] / totals["n"]
-        if question["power"] == 1:
-            return Question(power=2, centre=mean)
-        return {"n": totals["n"], "mean": question["centre"], "deviation": np.sqrt(mean)}
-
-
-def spread(column, name=None, **parameters):
-    return {"name": name or column, "type": "Custom", "entrypoint": SPREAD, "columns": [column]} | (
-        {"parameters": parameters} if parameters else {}
-    )
-
-
-def study(*analyses, **spec):
-    return {"learner": {}, "table": {"columns": COLUMNS}, "analyses": list(analyses or [spread("dose")]), **spec}
-
-
-def site(folder, number, table=None):
-    file = folder / f"site-{number}.csv"
-    (frame(number) if table is None else table).to_csv(file, index=False)
-
-    class Site(StatisticsLearner):
-        def __init__(self, context):
-            context.state_dir.mkdir(parents=True, exist_ok=True)
-            super().__init__(replace(context, parameters={"data": str(file)}))
-
-    return Site
 
 
 def assert_spread(result, sites, column="dose"):
     values = pd.concat(map(frame, sites))[column].dropna()
     expected = {"n": len(values), "mean": values.mean(), "deviation": values.std(ddof=0)}
     assert result["values"] == pytest.approx(expected, rel=1e-12)
-
-
-@asynccontextmanager
-async def federation_of(folder, learners, spec):
-    """Yields a function that starts a site, and a client. Leaving the block stops the sites."""
-    tasks = []
-    async with (
-        controller(folder, federation(learners, 1, **spec)) as address,
-        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
-    ):
-
-        def start(number, table=None, **options):
-            kind = site(folder, number, table)
-            tasks.append(asyncio.create_task(learn(address["grpc"], number, kind, folder, **options)))
-            return tasks[-1]
-
-        try:
-            yield start, api
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-
-async def get(api, path):
-    return (await api.get(path)).json()
 
 
 @pytest.fixture
@@ -502,7 +424,7 @@ async def test_sums_pass_through_an_aggregator_whose_policy_judges_the_group(tmp
         gate = policy(tmp_path / "gate", analyses=[SPREAD], minExamples=700) if issubclass(kind, Aggregator) else None
         return learn(address, ordinal, kind, folder, gate=gate)
 
-    monkeypatch.setattr("tests.integration.test_groups_in_process.learn", with_policy)
+    monkeypatch.setattr("tests.support.steppers.learn", with_policy)
     sites = [site(tmp_path, number) for number in range(3)]
     async with running(tmp_path, sites[:2], sites[2], **study()) as (root, _, tasks):
         await asyncio.gather(*tasks)

@@ -8,10 +8,10 @@ import pytest
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.rules import PolicyError
-from tests import published
-from tests.integration.sending.test_site_policy import policy
-from tests.integration.tables.test_analysis_rounds import federation_of, get, study
-from tests.integration.tables.test_statistics_rounds import COLUMNS, MASKS, frame, short_grace  # noqa: F401
+from tests.integration.tables.analysis_sites import federation_of, get, study
+from tests.integration.tables.statistics_sites import COLUMNS, MASKS, frame, short_grace  # noqa: F401
+from tests.support import published
+from tests.support.site_policies import policy
 
 GLM = {"name": "fit", "type": "Glm", "family": "Gaussian", "outcome": "dose", "terms": ["age"]}
 COX = {"name": "fit", "type": "Cox", "time": "dose", "event": "ill", "terms": ["age"]}

@@ -16,10 +16,10 @@ from metisfl.spec import SpecError, parse_federation
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.exits import FatalError
 from metisfl_learner.tables import read_inputs
-from tests.integration.in_process import federation
-from tests.integration.tables.test_statistics_rounds import federation_of, frame, short_grace  # noqa: F401 - a fixture
-from tests.integration.test_groups_in_process import running
-from tests.tracking.test_trackers import TRACKING, event_file, in_mlflow, server  # noqa: F401 - a fixture
+from tests.integration.tables.statistics_sites import federation_of, frame, short_grace  # noqa: F401 - a fixture
+from tests.support.in_process import federation
+from tests.support.steppers import running
+from tests.support.trackers import TRACKING, event_file, in_mlflow, server  # noqa: F401 - a fixture
 
 COLUMNS = [
     {"name": "age", "min": "0", "max": "70"},

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
-from contextlib import asynccontextmanager, closing
-from dataclasses import replace
+from contextlib import closing
 from unittest.mock import Mock
 
-import httpx
 import numpy as np
 import pandas as pd
 import pytest
@@ -26,69 +24,37 @@ from metisfl.tables.questions import Moments, Presence, ValuePresence
 from metisfl.wire.sums import Summands
 from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.attempt import MaskedAttempt
-from metisfl_controller.rounds.plan import Plan
-from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner import Evaluation, Learner
 from metisfl_learner.aggregator.learner import Aggregator
 from metisfl_learner.aggregator.sums import GroupStatistics
 from metisfl_learner.connection.client import SumStream
 from metisfl_learner.exits import FatalError
-from metisfl_learner.pending_warnings import PendingWarnings
-from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.privacy.safeguards import Safeguards
 from metisfl_learner.tables import read_inputs
 from metisfl_learner.tables.site_rows import SiteRows
-from tests.integration.encryption.support import CKKS, KEY
-from tests.integration.in_process import controller, federation, learn
-from tests.integration.sending.test_site_policy import entries, policy
-from tests.integration.test_groups_in_process import running
-from tests.kernels import compile_once
-from tests.unit.secure_aggregation.sessions import identities
-from tests.unit.tables.test_statistics import total_of
-from tests.waiting import until
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
+from tests.integration.tables.statistics_sites import (
+    MASKS,
+    ONLY,
+    TABLE,
+    federation_of,
+    frame,
+    short_grace,  # noqa: F401 - fixture
+    site,
+    step,
+)
+from tests.support.encrypted import CKKS, KEY
+from tests.support.in_process import learn
+from tests.support.kernels import compile_once
+from tests.support.masking_sessions import identities
+from tests.support.site_policies import entries, policy
+from tests.support.steppers import running
+from tests.support.table_statistics import total_of
+from tests.support.waiting import until
 
 compile_once()
-
-COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "ill", "type": "Category", "values": ["0", "1"]}]
-TABLE = {"columns": COLUMNS, "target": "ill"}
-ONLY = {**TABLE, "statistics": "Only"}
-MASKS = {"privacy": {"secureAggregation": {}}}
-
-
-def frame(site, rows=None):
-    """Ages differ much between the sites."""
-    chance, rows = np.random.default_rng(site), rows or 400 + 100 * site
-    age, dose = chance.normal(25 + 20 * site, 6, rows), chance.lognormal(size=rows)
-    ill = chance.random(rows) < 1 / (1 + np.exp(-(age - 45) / 8 - dose + 1.5))
-    return pd.DataFrame({"ill": ill.astype(int), "dose": np.where(chance.random(rows) < 0.1, np.nan, dose), "age": age})
-
-
-def site(number):
-    class Site(Learner):
-        """Logistic regression with one step on all rows, so that FedAvg equals central training."""
-
-        def __init__(self, context):
-            super().__init__(context)
-            self.x, self.y = context.table(frame(number), held_out=0).train
-            self.train_examples = self.test_examples = len(self.y)
-
-        def initial_weights(self):
-            return {"w": np.zeros(2)}
-
-        def train(self, weights, task):
-            return TrainingResult({"w": step(weights["w"], self.x, self.y)}, len(self.y))
-
-        def evaluate(self, weights):
-            pooled = PooledMetrics(self.context.parameters.get("pooled", "").split())
-            pooled.add_logits(self.y, self.x @ weights["w"])
-            return Evaluation(len(self.y), {"age": self.x[:, 0].mean(dtype=np.float64)}, sums=pooled.sums)
-
-    return Site
-
-
-def step(w, x, y):
-    return w - x.T @ (1 / (1 + np.exp(-x @ w)) - y) / len(y)
 
 
 def assert_statistics(document, sites):
@@ -101,41 +67,11 @@ def assert_statistics(document, sites):
     assert [each["count"] for each in document["columns"][2]["categories"]] == np.bincount(everything["ill"]).tolist()
 
 
-@asynccontextmanager
-async def federation_of(folder, learners, table=ONLY, **spec):
-    """Yields a function that starts a site, and one that reads a document. Leaving the block stops the sites."""
-    tasks = []
-    async with (
-        controller(folder, federation(learners, 2, table=table, **spec)) as address,
-        httpx.AsyncClient(base_url=f"http://{address['http']}/v1", trust_env=False) as api,
-    ):
-
-        def start(number, kind=None, **options):
-            tasks.append(asyncio.create_task(learn(address["grpc"], number, kind or site(number), folder, **options)))
-            return tasks[-1]
-
-        async def get(path):
-            return (await api.get(path)).json()
-
-        try:
-            yield start, get
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-
-
-@pytest.fixture(autouse=True)
-def short_grace(monkeypatch, without_pauses):
-    of = Plan.of
-    monkeypatch.setattr(Plan, "of", lambda *arguments: replace(of(*arguments), gather_grace=0.5))
-
-
 async def test_a_column_with_typos_gets_a_narrower_histogram(tmp_path, monkeypatch):
     def with_typos(number, clean=frame):
         return clean(number).assign(age=lambda rows: rows.age.mask(rows.index == 0, 1e7))
 
-    monkeypatch.setattr(f"{__name__}.frame", with_typos)
+    monkeypatch.setattr("tests.integration.tables.statistics_sites.frame", with_typos)
     async with federation_of(tmp_path, 3, **MASKS) as (start, get):
         await asyncio.gather(*map(start, range(3)))
         age = (await get("statistics"))["columns"][0]
@@ -368,7 +304,7 @@ async def test_min_examples_applies_to_the_rows_of_an_aggregators_group(tmp_path
         options = {"gate": policy(tmp_path / "site", minExamples=901)} if issubclass(kind, Aggregator) else {}
         return learn(address, ordinal, kind, folder, **options)
 
-    monkeypatch.setattr("tests.integration.test_groups_in_process.learn", with_policy)
+    monkeypatch.setattr("tests.support.steppers.learn", with_policy)
     with pytest.raises(ExceptionGroup) as raised:
         async with running(tmp_path, [site(0), site(1)], site(2), table=ONLY) as (_, _, tasks):
             await asyncio.gather(*tasks)
@@ -395,7 +331,7 @@ async def test_a_column_of_fewer_than_min_contributors_sites_is_not_added_up(tmp
 
     monkeypatch.setattr(MaskedAttempt, "open", keep)
     if earlier:
-        monkeypatch.setattr("metisfl_controller.conductor.connections.COLUMN_SUMS", Mock(number=-1))
+        monkeypatch.setattr("metisfl_controller.conductor.learners.connections.COLUMN_SUMS", Mock(number=-1))
     frames = [frame(number) if number < having else frame(number).assign(dose=np.nan) for number in range(4)]
     async with federation_of(tmp_path, 4, **MASKS) as (start, get):
         await asyncio.gather(*(start(number, reading(each)) for number, each in enumerate(frames)))

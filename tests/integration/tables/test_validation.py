@@ -13,8 +13,8 @@ from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import VALIDATION
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.exits import FatalError
-from tests.clinical import concordant_and_comparable
-from tests.integration.in_process import controller, federation, learn
+from tests.support.clinical import concordant_and_comparable
+from tests.support.in_process import controller, federation, learn
 
 COLUMNS = [{"name": "age"}, {"name": "dose"}, {"name": "days"}, {"name": "died"}]
 TABLE = {"columns": COLUMNS, "target": "days", "event": "died"}

@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 
 from metisfl.analyses.interface import AnalysisError
-from tests.unit.analyses.in_memory import patients, reasons, run
+from tests.support.analyses_in_memory import patients, reasons, run
 
 TABLE = {"type": "Table", "by": "arm"}
 

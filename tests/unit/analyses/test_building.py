@@ -9,7 +9,7 @@ from metisfl.extensions import Analysis, AnalysisError, Question
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.derived import read_table
 from metisfl.spec.table import TableSpec
-from tests.unit.analyses.in_memory import patients, run
+from tests.support.analyses_in_memory import patients, run
 
 TABLE = TableSpec(
     columns=[

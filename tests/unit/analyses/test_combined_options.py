@@ -4,8 +4,8 @@ from itertools import product
 
 import pytest
 
-from tests.unit.analyses.in_memory import run
-from tests.unit.analyses.test_further_models import GLM, PROPENSITY, assert_terms, cohort, glm, weights_of
+from tests.support.analyses_in_memory import run
+from tests.unit.analyses.cohorts import GLM, PROPENSITY, assert_terms, cohort, glm, weights_of
 
 pytestmark = pytest.mark.extended
 

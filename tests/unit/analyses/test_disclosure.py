@@ -13,7 +13,8 @@ from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.table import TableSpec
 from metisfl.wire.sums import Summands
 from metisfl_controller.server.documents import _without_small_cells
-from tests.unit.analyses.in_memory import patients, reasons, run
+from tests.support.analyses_in_memory import patients, reasons, run
+from tests.unit.analyses.totals import total_of
 
 LINEAR = {"type": "Glm", "family": "Gaussian", "outcome": "pressure"}
 
@@ -90,10 +91,6 @@ def test_cox_keeps_its_other_terms_beside_one_that_is_constant_at_each_site(min_
     result = run(frame, min_sites=min_sites, type="Cox", time="time", event="died", terms=["age", "beds"])
     assert reasons(result) == {"Collinear": ["beds"]}
     assert result.terms[0].estimate == pytest.approx(0.03, abs=0.01)
-
-
-def total_of(answers):
-    return Summands(tuple(map(sum, zip(*(each.wide for each in answers), strict=True))), sum(e.counts for e in answers))
 
 
 def test_a_group_is_one_site_that_knows_the_rules_only_if_all_its_learners_do():

@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from sklearn import metrics
 
-from tests.unit.analyses.in_memory import run
-from tests.unit.analyses.test_trees import TREES, examples, loaded, matrix
+from tests.support.analyses_in_memory import run
+from tests.unit.analyses.boosted_trees import TREES, examples, loaded, matrix
 
 
 def exported(frame):

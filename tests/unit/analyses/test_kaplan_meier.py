@@ -9,7 +9,7 @@ from lifelines.statistics import multivariate_logrank_test
 from statsmodels.duration.survfunc import SurvfuncRight, survdiff
 
 from metisfl.analyses.interface import AnalysisError
-from tests.unit.analyses.in_memory import patients, reasons, run
+from tests.support.analyses_in_memory import patients, reasons, run
 
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "stage"}
 

@@ -12,7 +12,7 @@ from metisfl.api.analyses import HazardsTest
 from metisfl.publication.fields import with_rounded_numbers
 from metisfl.spec.analyses import AnalysisSpec
 from metisfl_driver.display.analyses import analyses_lines
-from tests.unit.analyses.in_memory import analysis_of, patients, rows_of, run, table_of
+from tests.support.analyses_in_memory import analysis_of, patients, rows_of, run, table_of
 
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died"}
 COX = CURVES | {"type": "Cox", "terms": ["age"]}

@@ -14,9 +14,9 @@ from metisfl.api.statistics import StatisticsDocument
 from metisfl.publication import estimates, publication_of, tables
 from metisfl.publication.fields import kind_of, with_rounded_numbers
 from metisfl.result_files.publication import publication_files
-from tests.analysis_results import results, term
-from tests.unit.analyses.in_memory import patients, run
-from tests.unit.tables.test_statistics import NUMBER, statistics
+from tests.support.analyses_in_memory import patients, run
+from tests.support.analysis_results import results, term
+from tests.support.table_statistics import NUMBER, statistics
 
 CURVES = {"type": "KaplanMeier", "time": "time", "event": "died", "by": "arm", "times": ["30", "33", "365"]}
 TABLE = {"type": "Table", "by": "arm", "columns": ["age", "stage", "ill"]}

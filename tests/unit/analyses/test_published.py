@@ -4,9 +4,9 @@ import pytest
 
 from metisfl.analyses.course import Course
 from metisfl.analyses.sums import Census, CensusOf, Step
-from tests import published
-from tests.published import EXPECTED, assert_values_of_r
-from tests.unit.learner.tables.test_derivation import federation, site_of, total
+from tests.support import published
+from tests.support.derived_tables import federation, site_of, total
+from tests.support.published import EXPECTED, assert_values_of_r
 
 pytestmark = pytest.mark.parametrize("masked", [False, True], ids=["clear", "masked"])
 

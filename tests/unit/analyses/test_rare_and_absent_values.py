@@ -11,8 +11,8 @@ from statsmodels.stats.meta_analysis import combine_effects
 from metisfl.analyses.regression.coding import Coding
 from metisfl.analyses.regression.fit import Fitter
 from metisfl_driver.display.analyses import analyses_lines
-from tests.unit.analyses.in_memory import analysis_of, patients, reasons, rows_of, run
-from tests.unit.analyses.test_regression import COX, LINEAR, LOGISTIC, MODELS, pooled
+from tests.support.analyses_in_memory import analysis_of, patients, reasons, rows_of, run
+from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, MODELS, pooled
 
 
 def with_kind(values, rare=6):

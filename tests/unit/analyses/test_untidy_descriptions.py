@@ -8,7 +8,7 @@ from lifelines import KaplanMeierFitter
 from lifelines.statistics import multivariate_logrank_test
 from lifelines.utils import median_survival_times
 
-from tests.unit.analyses.in_memory import patients, reasons, run
+from tests.support.analyses_in_memory import patients, reasons, run
 
 pytestmark = pytest.mark.extended
 

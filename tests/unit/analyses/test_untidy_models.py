@@ -9,9 +9,9 @@ from sklearn.metrics import roc_auc_score
 
 from metisfl.analyses.sums import CensusOf
 from metisfl.spec.analyses import AnalysisSpec
-from tests.unit.analyses.in_memory import patients, reasons, rows_of, run, table_of
-from tests.unit.analyses.test_disclosure import total_of
-from tests.unit.analyses.test_regression import COX, LINEAR, LOGISTIC, POISSON, TERMS, design, pooled
+from tests.support.analyses_in_memory import patients, reasons, rows_of, run, table_of
+from tests.unit.analyses.regressions import COX, LINEAR, LOGISTIC, POISSON, TERMS, design, pooled
+from tests.unit.analyses.totals import total_of
 
 pytestmark = pytest.mark.extended
 

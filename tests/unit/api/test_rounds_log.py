@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from metisfl.api import FederationDocument, MetricValue, RoundDocument
 from metisfl.api.rounds import PAGE, RECENT, RoundLog, read_rounds
-from tests.unit.local.samples import federation_document, round_document
+from tests.support.local_samples import federation_document, round_document
 
 
 @dataclass

@@ -6,59 +6,17 @@ import hashlib
 import io
 import itertools
 import json
-import sqlite3
 import tarfile
 from collections.abc import Callable
-from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from metisfl import __version__
-from metisfl.archive import ArchiveError, Manifest, Member, archive_bytes, unpack, verify, write
+from metisfl.archive import ArchiveError, Member, archive_bytes, unpack, verify, write
 from metisfl.archive.reading import UNFINISHED
-from metisfl.federation.partitions import PartitionPlan
-
-MODELS = {"models/v000006.safetensors": b"", "models/v000007.safetensors": bytes(range(256)) * 10}
-
-
-def history(*statements: str) -> bytes:
-    """A database as the controller exports it, as far as archives are concerned, and changed by some statements."""
-    with closing(sqlite3.connect(":memory:", isolation_level=None)) as database:
-        database.execute("PRAGMA page_size = 512")
-        database.execute("CREATE TABLE versions (version INTEGER PRIMARY KEY, file, sha256, stored)")
-        database.execute("CREATE TABLE rule_states (version INTEGER PRIMARY KEY, file, sha256)")
-        database.execute("INSERT INTO versions VALUES (5, 'v000005.safetensors', '', 0)")
-        for number, content in zip((6, 7), MODELS.values(), strict=True):
-            digest = hashlib.sha256(content).hexdigest()
-            database.execute("INSERT INTO versions VALUES (?, ?, ?, 1)", (number, f"v{number:06}.safetensors", digest))
-        for statement in statements:
-            database.execute(statement)
-        return database.serialize()
-
-
-CONTENTS = {"history.sqlite": history(), **MODELS}
-
-
-def member(name: str, content: bytes) -> Member:
-    return Member(name=name, bytes=len(content), sha256=hashlib.sha256(content).hexdigest())
-
-
-MANIFEST = Manifest(
-    release="0.1",
-    created=datetime(2026, 3, 1, tzinfo=UTC),
-    federation="digits",
-    uid="1f3c",
-    version=7,
-    plan=PartitionPlan(count=4, offsets={"a": 0, "b": 2}, sizes={"a": 2, "b": 1}),
-    members=[member(*entry) for entry in CONTENTS.items()],
-)
-
-
-def archive(manifest: Manifest = MANIFEST) -> bytes:
-    return b"".join(write(manifest, [io.BytesIO(content) for content in CONTENTS.values()]))
+from tests.support.archives import CONTENTS, MANIFEST, archive, history, member
 
 
 def main_condition(*statements: str) -> bytes:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from metisfl.archive.receiver import Receiver
-from tests.unit.archive.test_archive import CONTENTS, archive
+from tests.support.archives import CONTENTS, archive
 
 CONTENT = archive()
 WAIT_SECONDS = 20

@@ -14,8 +14,8 @@ from benchmarks.report.__main__ import PAGE, README
 from benchmarks.report.comparisons import Comparison
 from benchmarks.suite import plan
 from benchmarks.suite.records import RESULTS, Record
-from tests.unit.compare import samples
-from tests.unit.compare.samples import MACHINE
+from tests.support import comparison_samples as samples
+from tests.support.comparison_samples import MACHINE
 
 CODEC = {
     "learner_encode_bytes_per_second": 1e9,

@@ -11,7 +11,7 @@ import yaml
 from click.testing import CliRunner, Result
 
 from metisfl_cli.main import main
-from tests.unit.cli.api_server import ApiServer
+from tests.support.scripted_api_server import ApiServer
 
 
 @pytest.fixture

@@ -14,15 +14,12 @@ from click.testing import Result
 
 from metisfl.federation.partitions import PartitionPlan
 from metisfl_driver.cluster.install import default_image
-from tests.unit.archive.test_archive import archive
-from tests.unit.cli.api_server import Answer, ApiServer, federation, status
+from tests.support.scripted_api_server import Answer, ApiServer, federation, status
+from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
 
-OBJECT = "/apis/metisfl.dev/v1alpha1/namespaces/lab/federations/digits"
-PROXY = "/api/v1/namespaces/lab/services/http:digits-controller:http/proxy/v1/archive"
 CLAIMS, PODS = "/api/v1/namespaces/lab/persistentvolumeclaims", "/api/v1/namespaces/lab/pods"
 POD = f"{PODS}/digits-restored-restore"
 RECEIVER = f"{POD}:8080/proxy/archive"
-CONTENT = archive()
 DIGEST = hashlib.sha256(CONTENT).hexdigest()
 
 Metisfl = Callable[..., Result]

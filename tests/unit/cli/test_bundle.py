@@ -15,36 +15,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from metisfl_driver.bundle import (
-    Bundle,
     BundleError,
-    BundleSpec,
     BundleTls,
     bundle_yaml,
-    make_bundle,
     read_bundle,
     write_bundle,
 )
 from metisfl_learner.process.settings import Settings
 from metisfl_site.environment import Site, SiteError, environment
-
-TLS = BundleTls(
-    ca="-----BEGIN CERTIFICATE-----\nca\n",
-    certificate="-----BEGIN CERTIFICATE-----\nbootstrap\n",
-    key="-----BEGIN PRIVATE KEY-----\nkey\n",
-    server_name="controller.u-1.metisfl.internal",
-)
-
-
-def bundle(**changes: Any) -> Bundle:
-    values = {
-        "federation": "digits",
-        "group": "hospital-b",
-        "max_learners": 4,
-        "endpoint": "fl.example.org:443",
-        "entrypoint": "pkg.mod:Class",
-        "tls": TLS,
-    }
-    return make_bundle(BundleSpec(**{**values, **changes}))
+from tests.unit.cli.bundles import TLS, bundle
 
 
 def site(folder: Path, **changes: Any) -> Site:

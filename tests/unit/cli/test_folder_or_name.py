@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from metisfl_driver.local.folder.marker import RunIdentity
-from tests.unit.cli.api_server import federation, status
-from tests.unit.cli.test_model import MODEL, OBJECT, PROXY, model
+from tests.support.scripted_api_server import federation, status
+from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
 
 @pytest.fixture(autouse=True)

@@ -25,9 +25,9 @@ from metisfl.wire.encrypted import TENSOR, EncryptedModel
 from metisfl.wire.layout import Layout
 from metisfl_driver.cluster.access import connect
 from metisfl_driver.submission.handle import SubmittedFederation
-from tests.unit.cli.api_server import ApiServer, federation, status
-from tests.unit.cli.test_model import OBJECT, PROXY
-from tests.unit.local.samples import federation_document, rounds
+from tests.support.local_samples import federation_document, rounds
+from tests.support.scripted_api_server import ApiServer, federation, status
+from tests.unit.cli.model_files import OBJECT, PROXY
 
 KEY = ModelKey(bytes(range(32)))
 WEIGHTS = {"w": np.array([0.5, -2], np.float32)}

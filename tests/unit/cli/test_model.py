@@ -2,22 +2,14 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from click.testing import Result
 
-from tests.unit.cli.api_server import Answer, ApiServer, federation, status
-
-MODEL = b"\x01\x02weights" * 50_000
-OBJECT = "/apis/metisfl.dev/v1alpha1/namespaces/{}/federations/digits"
-PROXY = "/api/v1/namespaces/{}/services/http:digits-controller:http/proxy/v1/models/{}"
-
-
-def model(digest: str = hashlib.sha256(MODEL).hexdigest()) -> Answer:
-    return 200, {"Content-Type": "application/octet-stream", "X-Metisfl-Sha256": digest}, MODEL
+from tests.support.scripted_api_server import Answer, ApiServer, federation, status
+from tests.unit.cli.model_files import MODEL, OBJECT, PROXY, model
 
 
 @pytest.fixture

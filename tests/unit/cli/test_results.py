@@ -13,10 +13,10 @@ from metisfl.api.analyses import AnalysesDocument
 from metisfl.result_files.tables import csv_text
 from metisfl_cli.main import main
 from metisfl_driver.local.results.result import analysis_frames
-from tests.analysis_results import FORMULA, LONG, MARKUP, results, term
-from tests.unit.cli.test_archives import CONTENT, OBJECT, PROXY
-from tests.unit.local.samples import record
-from tests.unit.tables.test_statistics import NUMBER, statistics
+from tests.support.analysis_results import FORMULA, LONG, MARKUP, results, term
+from tests.support.local_samples import record
+from tests.support.table_statistics import NUMBER, statistics
+from tests.unit.cli.archive_paths import CONTENT, OBJECT, PROXY
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 
 from metisfl.spec import load_federation
 from metisfl_driver.bundle import bundle_yaml, read_bundle
-from tests.unit.cli.test_bundle import TLS, bundle
+from tests.unit.cli.bundles import TLS, bundle
 
 FEDERATION = Path(__file__).parents[3] / "examples" / "own-learner" / "federation.yaml"
 FORMS: dict[str, Callable[[str], bytes]] = {

@@ -13,8 +13,8 @@ from click.testing import Result
 
 from metisfl_driver.cluster.access import connect
 from metisfl_driver.cluster.page_server import PageServer
-from tests.unit.cli.api_server import ApiServer
-from tests.unit.cli.test_cluster import OBJECT, PROXY, SERVING, answer, federation
+from tests.support.cluster_answers import OBJECT, PROXY, SERVING, answer, federation
+from tests.support.scripted_api_server import ApiServer
 
 SUSPENDED = ("Suspended", "True", "Suspended", "spec.suspend is true")
 ENDED = ("Complete", "True", "MaxRoundsReached", "10 rounds are committed")

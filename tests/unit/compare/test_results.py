@@ -10,7 +10,7 @@ import pytest
 from benchmarks.compare import runner
 from benchmarks.compare.results import read_runs, write_runs
 from benchmarks.compare.work import Work
-from tests.unit.compare import samples
+from tests.support import comparison_samples as samples
 
 
 def test_runs_come_back_as_they_were_written(tmp_path: Path) -> None:

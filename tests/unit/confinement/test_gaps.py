@@ -22,7 +22,7 @@ from metisfl_site.confinement.sandbox import Sandbox
 from metisfl_site.confinement.supervisor import Inside
 from metisfl_site.offers import OfferError, confining, weakening
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.service import Service
+from metisfl_site.offers.serving.service import Service
 
 pytestmark = pytest.mark.extended
 

@@ -15,7 +15,7 @@ from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.synchronous.training import RoundTraining
 from metisfl_controller.rounds.values.evaluation import EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
-from tests.kernels import compile_once
+from tests.support.kernels import compile_once
 
 DEADLINE = 100.0
 GRACE = 15.0

@@ -17,7 +17,7 @@ from metisfl.spec import parse_federation
 from metisfl_controller.configuration import Configuration, ConfigurationFiles, follow
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.registry import JoinRefusedError, Registry
-from tests.waiting import until
+from tests.support.waiting import until
 
 Scripts = Callable[..., Any]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from metisfl_controller.conductor.final_version.divergence import TrainingLoss, divergence
+from metisfl_controller.conductor.monitoring.final_version.divergence import TrainingLoss, divergence
 from metisfl_controller.rounds.values.evaluation import Mean
 
 

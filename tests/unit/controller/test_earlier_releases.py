@@ -5,7 +5,7 @@ import pytest
 from metisfl.logs import logger
 from metisfl.spec import FederationSpec
 from metisfl.wire.capabilities import announced
-from metisfl_controller.conductor.earlier_releases import warn_of_release
+from metisfl_controller.conductor.learners.earlier_releases import warn_of_release
 from metisfl_controller.state.warnings import WarningList
 
 SPEC = {"learner": {"entrypoint": "any:Class"}, "learnerGroups": [{"name": "a"}], "termination": {"maxRounds": 1}}

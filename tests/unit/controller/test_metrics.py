@@ -8,7 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from metisfl.logs import logger
-from metisfl_controller.conductor.gauges import update_gauges
+from metisfl_controller.conductor.monitoring.gauges import update_gauges
 from metisfl_controller.metrics import MAX_METRIC_SERIES, ControllerMetrics
 
 

@@ -10,7 +10,7 @@ from scipy import stats
 from metisfl.differential_privacy.randomness import PrivateRng, gaussian
 from metisfl.logs import logger
 from metisfl_learner import LearnerContext, PartitionPlace, TrainingTask
-from metisfl_learner.seeds import seed_generators
+from metisfl_learner.state.seeds import seed_generators
 
 TASK = TrainingTask(round=1, epochs=1, batch_size=4, learning_rate=1, seed=1)
 

@@ -21,7 +21,7 @@ from metisfl_driver.display.interface import Snapshot
 from metisfl_driver.display.live import LiveDisplay, frame
 from metisfl_driver.display.plain import PlainDisplay, QuietDisplay
 from metisfl_driver.display.trends import Trend, sparkline, trends
-from tests.unit.local.samples import START, YAML, federation_document, learner, round_document, rounds
+from tests.support.local_samples import START, YAML, federation_document, learner, round_document, rounds
 
 
 def federation() -> Federation:

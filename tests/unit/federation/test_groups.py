@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -13,28 +12,14 @@ from metisfl.federation.groups import groups_of
 from metisfl.federation.inheritance import SENT_TO_SITES, inherited_settings
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.spec import Federation, SpecError, parse_federation
+from metisfl.spec import Federation, SpecError
 from metisfl.spec.aggregators import why_no_aggregators
 from metisfl.spec.field_table import ROWS, InGroups
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.site_group import SiteGroup, prepare_folder
 from metisfl_learner.aggregator.terms import group_terms
 from metisfl_learner.exits import FatalError
-
-
-def federation(*groups: dict[str, Any], **spec: Any) -> Federation:
-    return parse_federation(
-        {
-            "apiVersion": "metisfl.dev/v1alpha1",
-            "kind": "Federation",
-            "metadata": {"name": "whole"},
-            "spec": {
-                "learner": {"entrypoint": "m:C", "parameters": {"a": "1", "b": "1"}},
-                "learnerGroups": list(groups),
-                **spec,
-            },
-        }
-    )
+from tests.support.grouped_federations import federation
 
 
 def below(found: Federation) -> dict[str, Federation]:

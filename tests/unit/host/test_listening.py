@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from metisfl.host.listening import listen
-from tests.loopback import LOOPBACKS, answering
+from tests.support.loopback import LOOPBACKS, answering
 
 ROOT = Path(__file__).parents[3]
 

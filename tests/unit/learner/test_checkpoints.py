@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner.checkpoints import Checkpoints
-from metisfl_learner.lost_state import StateWarnings, ends_with_pod
-from metisfl_learner.timeline import Timeline
+from metisfl_learner.context.timeline import Timeline
+from metisfl_learner.state.checkpoints import Checkpoints
+from metisfl_learner.warnings.lost_state import StateWarnings, ends_with_pod
 
 
 class Site:
@@ -191,6 +191,6 @@ def test_only_an_empty_dir_ends_with_its_pod(tmp_path, monkeypatch, plugin, expe
     mounts = tmp_path / "mountinfo"
     source = f"/var/lib/kubelet/pods/1/volumes/kubernetes.io~{plugin}/metisfl-state"
     mounts.write_text(f"812 790 254:0 {source} {tmp_path} rw,relatime - ext4 /dev/vda rw\n")
-    monkeypatch.setattr("metisfl_learner.lost_state._MOUNTS", mounts)
+    monkeypatch.setattr("metisfl_learner.warnings.lost_state._MOUNTS", mounts)
     assert ends_with_pod(tmp_path) is expected
     assert not ends_with_pod(None)

@@ -17,8 +17,8 @@ from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.pooling import PooledMetrics
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import Rules
-from tests.clinical import calibration_error, concordant_and_comparable, harrells_c
-from tests.unit.learner.adapters.test_numpy_pooling import Constant
+from tests.support.clinical import calibration_error, concordant_and_comparable, harrells_c
+from tests.support.constant_learner import Constant
 
 RANDOM = np.random.default_rng(0)
 X = RANDOM.normal(size=(90, 2)).astype(np.float32)

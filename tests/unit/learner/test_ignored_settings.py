@@ -14,9 +14,9 @@ from torch.utils.data import DataLoader, TensorDataset
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.ignored_settings import ParameterCheck
+from metisfl_learner.checks.ignored_settings import ParameterCheck
+from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.learner import Progress
-from metisfl_learner.parameters import Parameters
 from metisfl_learner.tasks import execution
 from metisfl_learner.updates.results import ReceivedModel
 from tests.conformance.rounds import context

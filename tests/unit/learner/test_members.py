@@ -14,10 +14,10 @@ from metisfl_cli.partition_chart import DataShare
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.members import documented
+from metisfl_learner.compat.members import documented
 from metisfl_learner.user_code.checks import describe
-from tests.integration.in_process import controller, federation, learn
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, network
+from tests.support.in_process import controller, federation, learn
+from tests.support.torch_samples import INPUTS, LABELS, network
 
 FIRST = {
     "Learner": "context evaluate framework initial_weights not_trainable supports test_examples train train_examples",
@@ -37,7 +37,7 @@ LATER = {
     "TorchLearner": "loss_terms outputs_and_targets set_examples",
     "NumpyLearner": "set_examples",
 }
-"""Members that were added afterwards. The product must read them through `metisfl_learner.members`."""
+"""Members that were added afterwards. The product must read them through `metisfl_learner.compat.members`."""
 
 NAMES = " ".join(LATER.values()).split()
 PACKAGE = Path(metisfl_learner.__file__).parent

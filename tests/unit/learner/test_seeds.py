@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from metisfl_learner import Evaluation, Learner, TrainingResult
-from tests.seeded_runs import check_seed_decides, context_with, one_round
+from tests.support.seeded_runs import check_seed_decides, context_with, one_round
 
 GENERATORS = pytest.mark.parametrize(
     "draw",

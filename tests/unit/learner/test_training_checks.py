@@ -2,38 +2,17 @@
 
 from dataclasses import replace
 
-import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.training import TrainingSettings
-from metisfl_learner import TrainingResult
 from metisfl_learner.adapters.common import metric_names
-from metisfl_learner.adapters.numpy import NumpyLearner
+from metisfl_learner.checks.training_checks import observed_task
 from metisfl_learner.tasks import execution
 from metisfl_learner.tasks.local import local_steps
-from metisfl_learner.training_checks import observed_task
 from metisfl_learner.updates.results import ReceivedModel
 from tests.conformance.rounds import context, tasks
-
-
-class LastValue(NumpyLearner):
-    """Only the last of many values has a gradient."""
-
-    def __init__(self, context):
-        data = np.ones((4, 1)), np.ones(4)
-        super().__init__(context, {"w": np.zeros(5000, np.float32)}, data, data)
-
-    def gradient(self, weights, x, y):
-        return {"w": np.arange(5000) == 4999}
-
-    def measure(self, weights, x, y):
-        return {}
-
-
-class OwnLoop(LastValue):
-    def train(self, weights, task):
-        return TrainingResult({"w": weights["w"] - task.learning_rate * task.batch_count(4)}, 4)
+from tests.support.last_value import LastValue, OwnLoop
 
 
 @pytest.mark.parametrize(

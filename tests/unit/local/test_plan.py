@@ -12,7 +12,7 @@ import yaml
 from metisfl.spec import Federation, parse_federation
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.plan import Endpoints, HostSettings, controller_launch, learner_launches
-from tests.unit.local.samples import YAML
+from tests.support.local_samples import YAML
 
 FOLDER = RunFolder(Path("/runs/digits"))
 ENDPOINTS = Endpoints(grpc="127.0.0.1:4001", http="127.0.0.1:4002")

@@ -8,10 +8,11 @@ from metisfl.sites.outcome import TOLD
 from metisfl.spec import parse_federation
 from metisfl_driver.local.folder.bundles import write_bundles
 from metisfl_driver.local.folder.run_folder import RunFolder
-from metisfl_site.offers import folder, records, review, service
-from metisfl_site.offers.learners import Ending
+from metisfl_site.offers import folder, records, review
+from metisfl_site.offers.serving import service
+from metisfl_site.offers.serving.learners import Ending
 from metisfl_site.offers.studies import State
-from tests.integration.offers.consortium import Consortium
+from tests.support.consortium import Consortium
 
 SITE = "site-a"
 

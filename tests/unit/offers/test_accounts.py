@@ -12,8 +12,8 @@ from metisfl.sites.row_history import Notice, RowHistory
 from metisfl.spec import parse_federation
 from metisfl.spec.table import TableSpec
 from metisfl_site.offers import OfferError, review
-from metisfl_site.offers.site_table import problems
-from metisfl_site.offers.statement import statement_of
+from metisfl_site.offers.format.statement import statement_of
+from metisfl_site.offers.table_jobs.site_table import problems
 from tests.unit.offers.staged import SITE
 
 MARKUP = "<script>alert(1)</script> & <img src=x>"

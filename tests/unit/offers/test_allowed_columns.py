@@ -12,9 +12,10 @@ from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.reading import read_rows
 from metisfl_site.confinement.gaps import Gap
-from metisfl_site.offers import confining, site_copy
+from metisfl_site.offers import confining
 from metisfl_site.offers.accounts import sent_phrases
-from metisfl_site.offers.site_copy import copy_columns
+from metisfl_site.offers.table_jobs import site_copy
+from metisfl_site.offers.table_jobs.site_copy import copy_columns
 from tests.unit.offers.staged import SITE
 
 FRAME = pd.DataFrame(

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from metisfl_site.offers import OfferError
-from metisfl_site.offers.inbox import Inbox, checksum
+from metisfl_site.offers.format.inbox import Inbox, checksum
 from tests.unit.offers.staged import SITE
 
 

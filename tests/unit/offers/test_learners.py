@@ -4,8 +4,8 @@ import logging
 
 import pytest
 
-from metisfl_site.offers.learners import Learner, Plan
-from tests.waiting import eventually
+from metisfl_site.offers.serving.learners import Learner, Plan
+from tests.support.waiting import eventually
 
 
 def ending(stage, script, **plan):

@@ -6,10 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from metisfl.sites.ledger import LedgerFile
-from metisfl_site.offers import journal, notices
-from metisfl_site.offers.inbox import Inbox
+from metisfl_site.offers import journal
+from metisfl_site.offers.format.inbox import Inbox
+from metisfl_site.offers.serving import notices
 from metisfl_site.offers.studies import Decision, Progress, Received, State
-from tests.integration.offers.consortium import LEARNER
+from tests.support.consortium import LEARNER
 from tests.unit.offers.staged import SITE
 
 

@@ -28,14 +28,16 @@ from metisfl_driver.submission.objects import zipped
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.tasks.local import LocalTerms
-from metisfl_site.offers import OfferError, keys, review, service
-from metisfl_site.offers.code import files_of
+from metisfl_site.offers import OfferError, review
 from metisfl_site.offers.conflicts import conflicts
 from metisfl_site.offers.folder import SiteFolder
-from metisfl_site.offers.inbox import Inbox
-from metisfl_site.offers.offer import MAX_BYTES, seal, unseal
+from metisfl_site.offers.format import keys
+from metisfl_site.offers.format.code import files_of
+from metisfl_site.offers.format.inbox import Inbox
+from metisfl_site.offers.format.offer import MAX_BYTES, seal, unseal
+from metisfl_site.offers.serving import service
 from metisfl_site.offers.studies import Received, State
-from tests.integration.offers.consortium import LEARNER, Consortium
+from tests.support.consortium import LEARNER, Consortium
 
 
 def prepare(group, study, **spec):

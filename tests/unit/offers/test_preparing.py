@@ -21,8 +21,8 @@ from metisfl_controller.transfers.given_model import GivenModelError, open_given
 from metisfl_driver.local.inputs import mock
 from metisfl_learner.tables.errors import TableError
 from metisfl_site.offers import description
-from metisfl_site.offers.site_columns import described, size_of
-from metisfl_site.offers.site_table import problems
+from metisfl_site.offers.table_jobs.site_columns import described, size_of
+from metisfl_site.offers.table_jobs.site_table import problems
 from tests.unit.offers.staged import SITE
 
 pytestmark = pytest.mark.extended

@@ -10,7 +10,8 @@ from metisfl.differential_privacy.accountant import divergences
 from metisfl.sites.budget_file import Account, total
 from metisfl.sites.ledger import LedgerFile
 from metisfl.sites.record import Record
-from metisfl_site.offers import confining, data_watch, problems, service
+from metisfl_site.offers import confining
+from metisfl_site.offers.serving import data_watch, problems, service
 from tests.unit.offers.staged import SITE
 
 

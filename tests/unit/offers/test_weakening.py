@@ -6,7 +6,7 @@ from pydantic import BaseModel
 from metisfl.sites.policy import PolicySpec
 from metisfl_site.offers import weakening
 from metisfl_site.offers.journal import Event
-from metisfl_site.offers.notices import notice
+from metisfl_site.offers.serving.notices import notice
 from metisfl_site.offers.settings import Dataset
 from tests.unit.offers.staged import SITE
 

@@ -3,7 +3,7 @@
 import pytest
 
 from metisfl_site.offers import working_folder
-from metisfl_site.offers.code import unpack
+from metisfl_site.offers.format.code import unpack
 from tests.unit.offers.staged import SITE
 
 

@@ -17,14 +17,14 @@ from metisfl.spec import Federation, parse_federation
 from metisfl.variables import PREFIX, ControllerVariable, LearnerVariable
 from metisfl_controller.settings import Settings as ControllerSettings
 from metisfl_learner.process.settings import Settings as LearnerSettings
-from metisfl_operator.api_versions import without_newer_fields
+from metisfl_operator.api_server.api_versions import without_newer_fields
 from metisfl_operator.reconcile.desired import desired
 from metisfl_operator.reconcile.lifecycle import Lifecycle
 from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.resources.configmap import controller_config
 from metisfl_operator.resources.metadata import DIGEST_ANNOTATION, Owner
 from metisfl_operator.settings import Settings
-from tests.unit.operator.pod_security import violations
+from tests.support.pod_security import violations
 
 Build = Callable[..., Federation]
 Objects = dict[tuple[str, str], dict[str, Any]]

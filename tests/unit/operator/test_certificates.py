@@ -26,7 +26,7 @@ from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.reasons import Reason
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.secrets import content_of
-from tests.unit.tls.openssl import AUTHORITY, CA, Maker
+from tests.support.openssl import AUTHORITY, CA, Maker
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
 DAY = timedelta(days=1)

@@ -9,7 +9,7 @@ import kubernetes_validate
 import pytest
 
 from metisfl.spec import Federation
-from metisfl_operator.api_versions import ASK_AGAIN_SECONDS, ApiVersions, plurals
+from metisfl_operator.api_server.api_versions import ASK_AGAIN_SECONDS, ApiVersions, plurals
 from metisfl_operator.resources.expose import exposed, exposure
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.service import controller_service

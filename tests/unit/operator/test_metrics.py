@@ -7,8 +7,8 @@ from prometheus_client import CollectorRegistry
 
 from metisfl_operator.metrics import OperatorMetrics
 from metisfl_operator.reconcile.reconciler import InvalidFederationError
-from metisfl_operator.resync import WatchedFederation, watched
-from tests.loopback import LOOPBACKS, answering
+from metisfl_operator.watching.resync import WatchedFederation, watched
+from tests.support.loopback import LOOPBACKS, answering
 
 
 @pytest.fixture

@@ -13,28 +13,14 @@ from metisfl_operator.names import labels
 from metisfl_operator.resources.metadata import Owner
 from metisfl_operator.resources.network import network_policies
 from metisfl_operator.settings import NetworkSettings, Settings
-from tests.network_policies import Peer, admits
+from tests.unit.operator.traffic import CONTROLLER, LEARNER, allows
 
 Build = Callable[..., Federation]
 
-CONTROLLER, LEARNER = labels("demo", "controller"), labels("demo", "learner", "a")
 OPERATOR = {"app.kubernetes.io/name": "metisfl-operator"}
 PROMETHEUS = {"app.kubernetes.io/name": "prometheus"}
 OTHER_FEDERATION, OTHER_CONTROLLER = labels("other", "learner", "a"), labels("other", "controller")
 GRPC, HTTP = 50051, 8080
-
-
-def allows(
-    policies: list[dict[str, Any]],
-    direction: str,
-    pod: dict[str, str],
-    peer: dict[str, str],
-    port: int,
-    address: str = "192.0.2.1",
-) -> bool:
-    """Whether the policies let `pod` talk with `peer` in its namespace, or with an address outside of the cluster."""
-    namespace = policies[0]["metadata"]["namespace"]
-    return admits(policies, direction, Peer("", namespace, pod), Peer(address, namespace, peer), port)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from metisfl_operator.queue import Key, ReconcileQueue
+from metisfl_operator.watching.queue import Key, ReconcileQueue
 
 A, B = ("ns", "a"), ("ns", "b")
 

@@ -8,8 +8,8 @@ import kopf
 import pytest
 
 from metisfl_operator.main import watch_lag
-from metisfl_operator.queue import Key
-from metisfl_operator.resync import STALE_SECONDS, Resync, WatchedFederation, watched
+from metisfl_operator.watching.queue import Key
+from metisfl_operator.watching.resync import STALE_SECONDS, Resync, WatchedFederation, watched
 
 A = ("ns", "a")
 

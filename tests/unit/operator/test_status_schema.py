@@ -18,7 +18,7 @@ from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.status import status_manifest, status_of
 from metisfl_operator.resources.metadata import Owner
-from tests.unit.operator.situations import NOW, situations
+from tests.support.operator_situations import NOW, situations
 
 STATUS = Draft202012Validator(schema()["properties"]["status"])
 

@@ -7,7 +7,7 @@ import pytest
 from metisfl_operator.resources.controller import controller_set
 from metisfl_operator.resources.network import network_policies
 from metisfl_operator.settings import NetworkSettings
-from tests.unit.operator.test_network import CONTROLLER, allows
+from tests.unit.operator.traffic import CONTROLLER, allows
 
 
 @pytest.mark.parametrize(("url", "port"), [("http://mlflow.mlops:5000", 5000), ("https://example.org/mlflow/", 443)])

@@ -13,8 +13,8 @@ from metisfl_operator.reconcile.observe import Observed
 from metisfl_operator.reconcile.situation import Situation
 from metisfl_operator.reconcile.status import status_of
 from metisfl_operator.resources.metadata import Owner
+from tests.support.operator_situations import NOW, federation
 from tests.unit.operator.conftest import DOCUMENT
-from tests.unit.operator.situations import NOW, federation
 
 FAILED = [WarningDocument(reason="TaskFailed", learner=f"a-{n}", message="nan", rounds=2, last_round=5) for n in (1, 0)]
 LINE = "TaskFailed (a-0, a-1, 2 rounds): nan"

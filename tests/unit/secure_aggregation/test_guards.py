@@ -14,7 +14,7 @@ from metisfl.secure_aggregation.quantisation import Quantisation
 from metisfl.secure_aggregation.roster import Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
 from metisfl.secure_aggregation.weights import relative_weight
-from tests.unit.secure_aggregation.sessions import Play
+from tests.support.masking_sessions import Play
 
 EVERYONE = frozenset(range(5))
 

@@ -14,7 +14,7 @@ from metisfl.secure_aggregation.learner_session import LearnerSession
 from metisfl.secure_aggregation.masks import apply_masks
 from metisfl.secure_aggregation.roster import Announcement, Roster
 from metisfl.secure_aggregation.unmasking import Unmasking
-from tests.unit.secure_aggregation.sessions import identities
+from tests.support.masking_sessions import identities
 
 LEARNERS = range(5)
 UPDATES = np.arange(5 * 40, dtype=np.uint32).reshape(5, 40)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.secure_aggregation.graph import Graph
-from tests.unit.secure_aggregation.sessions import Play
+from tests.support.masking_sessions import Play
 
 
 @st.composite

@@ -19,7 +19,7 @@ from metisfl.spec import Federation
 from metisfl.spec.training import TrainingSpec
 from metisfl_learner import Evaluation, Learner, Reusable, TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
-from metisfl_learner.snapshots import Snapshot, SnapshotError
+from metisfl_learner.state.snapshots import Snapshot, SnapshotError
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_simulation.workers import jobs, runner
 

@@ -7,7 +7,7 @@ import pytest
 from metisfl.federation.terms import is_plain_mean, required_capabilities
 from metisfl.spec import SpecError, parse_federation
 from metisfl.wire.capabilities import OVERLAP, announced, refusal
-from metisfl_controller.conductor.task_messages import task_message
+from metisfl_controller.conductor.learners.task_messages import task_message
 from metisfl_controller.rounds.messages import Dispatch
 from metisfl_controller.rounds.values.tasks import TaskId
 

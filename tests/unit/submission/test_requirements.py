@@ -16,7 +16,7 @@ from metisfl_driver.submission import NeedsImageError, SubmissionError, learner_
 from metisfl_driver.submission.objects import Submission
 from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.requirements import pin
-from tests.package_index import write_wheel
+from tests.support.package_index import write_wheel
 from tests.unit.submission.conftest import FEDERATION, Write
 
 pytestmark = pytest.mark.extended

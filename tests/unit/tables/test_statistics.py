@@ -5,21 +5,17 @@ from __future__ import annotations
 import random
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pytest
 from click.testing import CliRunner
 
 from metisfl import logs
-from metisfl.api.statistics import StatisticsDocument
 from metisfl.disclosure.persons import histogram, least_rows
 from metisfl.spec.table import MAX_COLUMNS, TableSpec
 from metisfl.tables.counted import Counted
 from metisfl.tables.preparation import Preparation, is_similar
-from metisfl.tables.quantiles import QuantileSearch
-from metisfl.tables.questions import Grid, Histograms, Moments, Ranges, read_question
-from metisfl.tables.statistics import cells_of, statistics_of
+from metisfl.tables.questions import Grid, Histograms, Moments, Ranges
 from metisfl.wire.limits import MAX_MESSAGE_BYTES
 from metisfl.wire.sums import MAX_COUNT, MAX_WIDE, Shape, SumError, Summands, signed_words
 from metisfl_cli.main import main
@@ -28,29 +24,9 @@ from metisfl_learner.tables.reading import Rows
 from metisfl_learner.tables.site_rows import SiteRows
 from metisfl_learner.tables.split import Split
 from metisfl_learner.tables.splitting import Share
+from tests.support.table_statistics import NUMBER, statistics, total_of
 
-NUMBER = TableSpec.model_validate({"columns": [{"name": "n"}]})
 CATEGORY = TableSpec.model_validate({"columns": [{"name": "n", "type": "Category", "values": list("abcde")}]})
-
-
-def total_of(parts: list[Summands], shape: Shape) -> Summands:
-    words = np.sum([part.words() for part in parts], axis=0, dtype=np.uint32)
-    return Summands.of(signed_words(words.tobytes(), shape), shape, len(parts))
-
-
-def statistics(table: TableSpec, *sites: Any) -> StatisticsDocument:
-    def total(question: Any) -> Summands:
-        parts = [question.answer(Counted(table, {"n": np.asarray(site)}, np.arange(len(site)))) for site in sites]
-        return total_of(parts, question.shape(table))
-
-    totals = Moments().totals(table, total(Moments()))
-    histograms = Histograms.after(totals)
-    cells = histograms.totals(total(histograms))
-    search = QuantileSearch.after(histograms, cells, table.min_count)
-    while (ranges := search.question) is not None:
-        search.add(ranges, total(read_question(ranges.to_json())))
-    narrower = search.narrower(histograms)
-    return statistics_of(table, totals, histograms, cells, search.shared, None, cells_of(narrower, total(narrower)))
 
 
 @pytest.mark.parametrize("typos", [3, 60])

@@ -14,7 +14,7 @@ from metisfl.tls.authority import issue_client, issue_server, make_root, new_key
 from metisfl.tls.names import LearnerIdentity, server_name
 from metisfl.tls.pem import KeyPair, pair, read_certificates
 from metisfl.tls.verification import issuer_flaw, server_flaw
-from tests.unit.tls.openssl import AUTHORITY, CA, KEY_IDENTIFIERS, KEY_USAGE, Maker
+from tests.support.openssl import AUTHORITY, CA, KEY_IDENTIFIERS, KEY_USAGE, Maker
 
 NOW = datetime.now(UTC)
 LATER = NOW + timedelta(hours=1)

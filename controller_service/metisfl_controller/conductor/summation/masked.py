@@ -19,11 +19,11 @@ from metisfl_controller.aggregation.masked import Contribution, MaskedMean
 from metisfl_controller.aggregation.registry import masked_rule_of
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.connections import Connections
-from metisfl_controller.conductor.shared_noise import SharedSteps, shared_sum
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.conductor.privacy.shared_noise import SharedSteps, shared_sum
 from metisfl_controller.conductor.summation.clear import ClearSummation
 from metisfl_controller.conductor.summation.masking_steps import StepEncoder, event_of
-from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.state.committed import CommittedState

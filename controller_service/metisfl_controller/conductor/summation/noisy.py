@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from metisfl_controller.aggregation.noisy import NoisyMean
 from metisfl_controller.aggregation.rule import Rule, RuleContext
-from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.conductor.summation.clear import ClearSummation
 from metisfl_controller.rounds import messages as m
 

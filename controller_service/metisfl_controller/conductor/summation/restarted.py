@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from metisfl_controller.aggregation.rule import Rule, RuleContext
 from metisfl_controller.aggregation.rules.mean import MeanOptions, WeightedMean
-from metisfl_controller.conductor.shared_noise import SharedSteps
+from metisfl_controller.conductor.privacy.shared_noise import SharedSteps
 from metisfl_controller.conductor.summation.clear import ClearSummation
-from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.conductor.versions.versions import Versions
 
 
 class PlannedMean(WeightedMean):

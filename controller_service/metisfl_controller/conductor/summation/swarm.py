@@ -10,9 +10,9 @@ from metisfl.api.warnings import WarningReason
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.layout import Buffer
 from metisfl_controller.aggregation.rule import Rule, RuleContext, Staged
-from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.summation.clear import ClearSummation
-from metisfl_controller.conductor.versions import Versions
+from metisfl_controller.conductor.versions.versions import Versions
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.training.swarm import messages as swarm
 from metisfl_controller.rounds.values.tasks import TaskId

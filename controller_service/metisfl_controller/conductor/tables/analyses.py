@@ -30,9 +30,9 @@ from metisfl.spec.analyses import AnalysisSpec
 from metisfl.spec.studies import analyses_json
 from metisfl.text import listed, plural, shortened
 from metisfl.wire.sums import SumError, Summands
+from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import Quorum
-from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.state.statistics import StoredSum

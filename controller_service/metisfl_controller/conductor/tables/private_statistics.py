@@ -14,7 +14,7 @@ from metisfl.tables.private_statistics import NoisyMeans, PrivateMeans, Training
 from metisfl.tables.questions import Question
 from metisfl.text import listed
 from metisfl.wire.sums import SumError, Summands
-from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.state.committed import CommittedState
 
 

@@ -21,11 +21,11 @@ from metisfl.tables.questions import Excluded, Histograms, Moments, Presence, Qu
 from metisfl.tables.statistics import cells_of, statistics_of
 from metisfl.text import listed, plural
 from metisfl.wire.sums import MAX_COUNT, SumError, Summands
+from metisfl_controller.conductor.learners.task_messages import stop_message
 from metisfl_controller.conductor.tables.private_statistics import PrivateStatistics
 from metisfl_controller.conductor.tables.splits import Splits
 from metisfl_controller.conductor.tables.sums.host import Services, SumsHost
 from metisfl_controller.conductor.tables.sums.rounds import NO_QUORUM, Quorum, SumRounds, UnknownQuestionError
-from metisfl_controller.conductor.task_messages import stop_message
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.statistics import StoredSum

@@ -11,7 +11,7 @@ from types import ModuleType
 from typing import Any
 
 from metisfl.host.files import TextError, read_text
-from metisfl_learner.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same
+from metisfl_learner.checks.ignored_settings import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE, is_same
 from metisfl_learner.learner import LearnerContext, TrainingTask
 
 _ATTRIBUTES = {

@@ -7,8 +7,8 @@ from flwr.app import RecordDict
 from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
 from flwr.proto.recorddict_pb2 import RecordDict as RecordDictMessage
 
-from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.state.checkpoints import Checkpoints
 
 
 class KeptState:

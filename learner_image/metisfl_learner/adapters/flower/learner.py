@@ -21,9 +21,9 @@ from metisfl_learner.adapters.flower.kept_state import KeptState
 from metisfl_learner.adapters.flower.records import ClientRecords, FunctionRecords, Records, Reply
 from metisfl_learner.adapters.flower.weights import Model, by_name, in_dtypes_of
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
+from metisfl_learner.checks.training_checks import check_steps
 from metisfl_learner.learner import Evaluation, Learner, LearnerContext, TrainingResult, TrainingTask, Weights
-from metisfl_learner.seeds import seed_generators
-from metisfl_learner.training_checks import check_steps
+from metisfl_learner.state.seeds import seed_generators
 
 Config: TypeAlias = dict[str, bool | int | float | str]
 

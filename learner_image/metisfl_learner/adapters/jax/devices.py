@@ -9,7 +9,7 @@ from typing import Any
 import jax
 
 from metisfl_learner.adapters.jax.weights import Tree, is_placed
-from metisfl_learner.devices import warn_of_unused_gpu
+from metisfl_learner.context.devices import warn_of_unused_gpu
 from metisfl_learner.learner import LearnerContext
 
 

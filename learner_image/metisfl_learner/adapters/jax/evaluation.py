@@ -16,7 +16,7 @@ from metisfl_learner.adapters.jax.loss import Loss, arguments
 from metisfl_learner.adapters.jax.pooling import Pooling
 from metisfl_learner.adapters.jax.weights import Tree
 from metisfl_learner.learner import Evaluation
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 
 class HeldOut:

@@ -28,7 +28,9 @@ from metisfl_learner.adapters.jax.weights import (
     weights_of,
 )
 from metisfl_learner.adapters.kept_arrays import KeptOptimizer
-from metisfl_learner.ignored_settings import warn_if_given
+from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
+from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import (
     Array,
     Capability,
@@ -39,10 +41,8 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
-from metisfl_learner.members import declare
 from metisfl_learner.pooling import pooled_names
-from metisfl_learner.seeds import seed_generators
-from metisfl_learner.training_checks import check_steps, warn_of_unused_optimizer
+from metisfl_learner.state.seeds import seed_generators
 
 
 class JaxLearner(Learner):

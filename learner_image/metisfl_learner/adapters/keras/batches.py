@@ -19,8 +19,8 @@ import numpy as np
 
 from metisfl_learner.adapters.keras.epochs import Span
 from metisfl_learner.adapters.keras.examples import Examples, as_numpy, is_tf_dataset, size_of
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import Array, Progress, TrainingTask
-from metisfl_learner.usage import Usage
 
 
 class TrainingData:

@@ -7,7 +7,7 @@ from functools import partial
 
 import keras
 
-from metisfl_learner.devices import warn_of_unused_gpu
+from metisfl_learner.context.devices import warn_of_unused_gpu
 from metisfl_learner.learner import LearnerContext
 
 

@@ -11,7 +11,7 @@ import numpy as np
 from metisfl.wire.limits import MAX_METRICS
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.keras.examples import Examples, as_numpy, targets
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 ACCURACY = ("accuracy", "acc")
 """For these names, Keras chooses a metric by the shapes of targets and outputs alone."""

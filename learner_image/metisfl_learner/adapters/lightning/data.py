@@ -10,7 +10,7 @@ from typing import Any
 from torch.utils.data import DataLoader
 
 from metisfl_learner.adapters.torch.batches import Batches, LoaderBatches
-from metisfl_learner.usage import Usage
+from metisfl_learner.context.usage import Usage
 
 
 def set_up_once(source: Any, stage: str) -> None:

@@ -21,11 +21,11 @@ from metisfl_learner.adapters.torch.batch_norm import normalises_batches
 from metisfl_learner.adapters.torch.batches import Collate, DatasetBatches, Examples
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.module_learner import ModuleLearner
-from metisfl_learner.adapters.torch.sending import Send
-from metisfl_learner.ignored_settings import warn_if_given
+from metisfl_learner.adapters.torch.tensors.sending import Send
+from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.training_checks import check_steps
 from metisfl_learner.learner import Evaluation, LearnerContext, TrainingResult, TrainingTask, Weights
 from metisfl_learner.pooling import PooledMetrics
-from metisfl_learner.training_checks import check_steps
 
 _BATCH_WITHOUT_TRAINING = 8
 """The batch size for held-out data without a DataLoader, until a training task has set one."""

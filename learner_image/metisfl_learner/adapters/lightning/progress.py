@@ -17,8 +17,8 @@ from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.lightning.schedules import advance, contradicts
 from metisfl_learner.adapters.torch.batches import tensors_in
 from metisfl_learner.adapters.torch.precision import has_collapsed
-from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import Array, LearnerContext
+from metisfl_learner.state.checkpoints import Checkpoints
 
 _SCALER_SETTINGS = ("growth_factor", "backoff_factor", "growth_interval")
 

@@ -6,7 +6,7 @@ from metisfl_learner.adapters.torch.batches import Examples
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm
 from metisfl_learner.adapters.torch.learner import TorchLearner
 from metisfl_learner.adapters.torch.optimizers import GradientDescent, Optimizer, OptimizerFactory
-from metisfl_learner.adapters.torch.weights import tied_names
+from metisfl_learner.adapters.torch.tensors.weights import tied_names
 
 __all__ = [
     "EVALUATION_BATCH",

@@ -28,9 +28,9 @@ from torch.utils.data import (
 )
 
 from metisfl_learner.adapters.common import batches_in_order, class_labels
-from metisfl_learner.example_sets.description import TARGETS
+from metisfl_learner.checks.example_sets.description import TARGETS
+from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import Array, TrainingTask
-from metisfl_learner.usage import Usage
 
 Examples: TypeAlias = Dataset[Any] | DataLoader[Any] | tuple[Tensor, ...] | Mapping[str, Tensor]
 """A map-style data set, a DataLoader over one, or tensors of the same length: a dictionary of them, or a tuple with the

@@ -9,8 +9,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.wrappers import unwrapped
-from metisfl_learner.example_sets.description import TARGETS
+from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
+from metisfl_learner.checks.example_sets.description import TARGETS
 
 
 def call(model: nn.Module, batch: Any) -> tuple[Any, Any]:

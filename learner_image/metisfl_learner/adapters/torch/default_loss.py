@@ -11,7 +11,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.torch.classification import ClassificationCall
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 _CHOOSE = (
     "Pass loss=torch.nn.BCEWithLogitsLoss() for binary or multi-label classification, or loss=torch.nn.MSELoss() for "

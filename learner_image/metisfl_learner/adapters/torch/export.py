@@ -13,8 +13,9 @@ import torch
 from torch import Tensor, nn
 
 from metisfl_learner.adapters.exports import require_same_outputs
-from metisfl_learner.adapters.torch import merging, quantized
-from metisfl_learner.adapters.torch.wrappers import SentNames, plain_names, unwrapped
+from metisfl_learner.adapters.torch import merging
+from metisfl_learner.adapters.torch.tensors import quantized
+from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, plain_names, unwrapped
 from metisfl_learner.learner import Array, LearnerContext
 
 STATE_DICT_FILE = "model.pt"

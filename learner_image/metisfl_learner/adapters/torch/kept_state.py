@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 import torch
 
-from metisfl_learner.array_stores import Flat
-from metisfl_learner.checkpoints import Checkpoints
 from metisfl_learner.learner import LearnerContext
+from metisfl_learner.state.array_stores import Flat
+from metisfl_learner.state.checkpoints import Checkpoints
 
 _ALIGNMENT = 64
 _ZIP = b"PK\x03\x04"

@@ -7,8 +7,8 @@ from typing import Any
 
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.wrappers import unwrapped
-from metisfl_learner.example_sets.description import TARGETS
+from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
+from metisfl_learner.checks.example_sets.description import TARGETS
 
 IGNORED = -100
 """The label that the losses of PyTorch and Transformers ignore."""

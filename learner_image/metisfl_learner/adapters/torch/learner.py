@@ -13,12 +13,6 @@ from torch import nn
 
 from metisfl_learner.adapters.evaluation_size import evaluation_size
 from metisfl_learner.adapters.torch import pooling, snapshots  # noqa: F401 - the import registers the types
-from metisfl_learner.adapters.torch.batch_dependent_losses import (
-    Coupling,
-    coupling_of,
-    differs_in_parts,
-    whole_batch_losses,
-)
 from metisfl_learner.adapters.torch.batch_norm import frozen_norms, normalises_batches, without_single_examples
 from metisfl_learner.adapters.torch.batches import (
     Collate,
@@ -29,13 +23,10 @@ from metisfl_learner.adapters.torch.batches import (
     moved,
     parts_of,
 )
-from metisfl_learner.adapters.torch.buffers import restored_buffers
 from metisfl_learner.adapters.torch.calls import call
 from metisfl_learner.adapters.torch.devices import move_to_device
 from metisfl_learner.adapters.torch.evaluation_size import bytes_per_example
-from metisfl_learner.adapters.torch.example_gradients import ExampleGradients
 from metisfl_learner.adapters.torch.generators import seeded
-from metisfl_learner.adapters.torch.identities import parameters_in_state
 from metisfl_learner.adapters.torch.kept_state import KeptState
 from metisfl_learner.adapters.torch.labels import predicted_tokens
 from metisfl_learner.adapters.torch.losses import BatchLoss, Loss, LossFunction, scores_of
@@ -49,13 +40,24 @@ from metisfl_learner.adapters.torch.precision import (
     needs_float32,
     without_float16,
 )
-from metisfl_learner.adapters.torch.private_gradients import PrivateGradients
+from metisfl_learner.adapters.torch.privacy.batch_dependent_losses import (
+    Coupling,
+    coupling_of,
+    differs_in_parts,
+    whole_batch_losses,
+)
+from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGradients
+from metisfl_learner.adapters.torch.privacy.private_gradients import PrivateGradients
+from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.schedules import Interval, Schedule, SchedulerFactory
-from metisfl_learner.adapters.torch.sending import Send
-from metisfl_learner.adapters.torch.single_examples import SingleExamples
 from metisfl_learner.adapters.torch.steps import Steps
-from metisfl_learner.advice import describing
-from metisfl_learner.ignored_settings import warn_if_given
+from metisfl_learner.adapters.torch.tensors.buffers import restored_buffers
+from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state
+from metisfl_learner.adapters.torch.tensors.sending import Send
+from metisfl_learner.checks.advice import describing
+from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.training_checks import check_steps, warn_of_unused_optimizer
+from metisfl_learner.compat.members import documented
 from metisfl_learner.learner import (
     Capability,
     Evaluation,
@@ -65,10 +67,8 @@ from metisfl_learner.learner import (
     TrainingTask,
     Weights,
 )
-from metisfl_learner.members import documented
 from metisfl_learner.pooling import PooledMetrics, pooled_names
 from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
-from metisfl_learner.training_checks import check_steps, warn_of_unused_optimizer
 
 _TRIAL_RATE = 0.01
 """A learning rate for the optimiser of the check before the first task, which takes no step."""

@@ -14,7 +14,7 @@ from metisfl_learner.adapters.torch.classification import ClassificationCall, Cl
 from metisfl_learner.adapters.torch.default_loss import DefaultLoss
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.means import Mean
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.warnings.pending_warnings import Warn
 
 LossFunction: TypeAlias = Callable[[Any, Any], Tensor]
 """From the model's outputs and the targets of a batch to their mean loss."""

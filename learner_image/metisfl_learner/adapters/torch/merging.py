@@ -9,7 +9,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch import quantized
+from metisfl_learner.adapters.torch.tensors import quantized
 
 
 def is_wrapped(model: nn.Module) -> bool:

@@ -13,16 +13,16 @@ from torch import nn
 
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
-from metisfl_learner.adapters.torch import quantized
-from metisfl_learner.adapters.torch import weights as state
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, labels_of
-from metisfl_learner.adapters.torch.checksums import changed, checksums
 from metisfl_learner.adapters.torch.export import export_module
 from metisfl_learner.adapters.torch.generators import seeded
 from metisfl_learner.adapters.torch.gradients import Correction, ProximalTerm, StepTerms
-from metisfl_learner.adapters.torch.identities import parameters_in_state, tensors_outside
-from metisfl_learner.adapters.torch.personal import PersonalTensors
-from metisfl_learner.adapters.torch.sending import (
+from metisfl_learner.adapters.torch.tensors import quantized
+from metisfl_learner.adapters.torch.tensors import weights as state
+from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
+from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state, tensors_outside
+from metisfl_learner.adapters.torch.tensors.personal import PersonalTensors
+from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
@@ -30,13 +30,13 @@ from metisfl_learner.adapters.torch.sending import (
     warn_of_missing_parameters,
     warn_of_other_values,
 )
-from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names
-from metisfl_learner.example_sets.description import class_names
-from metisfl_learner.ignored_settings import warn_if_given
+from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names
+from metisfl_learner.checks.example_sets.description import class_names
+from metisfl_learner.checks.ignored_settings import warn_if_given
+from metisfl_learner.checks.training_checks import warn_of_earlier_layout
+from metisfl_learner.compat.members import declare
 from metisfl_learner.learner import Array, Capability, Evaluation, Learner, LearnerContext, TrainingTask, Weights
-from metisfl_learner.members import declare
-from metisfl_learner.seeds import seed_generators, seed_torch
-from metisfl_learner.training_checks import warn_of_earlier_layout
+from metisfl_learner.state.seeds import seed_generators, seed_torch
 
 _WITH_WEIGHTS = ("initial_weights", "train", "evaluate", "frozen_weights", "load_frozen_weights", "export_model")
 

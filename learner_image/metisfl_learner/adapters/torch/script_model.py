@@ -13,18 +13,18 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from metisfl.wire.layout import TensorSpec
 from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
-from metisfl_learner.adapters.torch import quantized, shards
-from metisfl_learner.adapters.torch import weights as state
-from metisfl_learner.adapters.torch.checksums import changed, checksums
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
-from metisfl_learner.adapters.torch.identities import (
+from metisfl_learner.adapters.torch.tensors import quantized, shards
+from metisfl_learner.adapters.torch.tensors import weights as state
+from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
+from metisfl_learner.adapters.torch.tensors.lazy_layers import require_shapes
+from metisfl_learner.adapters.torch.tensors.parameter_names import (
     memory_of,
     parameters_in_state,
     parameters_outside_state,
     tensors_outside,
 )
-from metisfl_learner.adapters.torch.lazy_layers import require_shapes
-from metisfl_learner.adapters.torch.sending import (
+from metisfl_learner.adapters.torch.tensors.sending import (
     Send,
     constant_tensors,
     roles,
@@ -32,7 +32,7 @@ from metisfl_learner.adapters.torch.sending import (
     warn_of_missing_parameters,
     warn_of_other_values,
 )
-from metisfl_learner.adapters.torch.wrappers import SentNames, own_patterns, plain_names, unwrapped
+from metisfl_learner.adapters.torch.tensors.wrappers import SentNames, own_patterns, plain_names, unwrapped
 from metisfl_learner.learner import Array, Weights
 
 

@@ -1,4 +1,4 @@
-"""Adds PyTorch's types to `metisfl_learner.snapshots`."""
+"""Adds PyTorch's types to `metisfl_learner.state.snapshots`."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from functools import partial
 import torch
 from torch import Tensor, nn
 
-from metisfl_learner.adapters.torch.buffers import unexpanded
-from metisfl_learner.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGenerator, Saved, digest
+from metisfl_learner.adapters.torch.tensors.buffers import unexpanded
+from metisfl_learner.state.snapshots import GLOBAL_GENERATORS, SAVERS, GlobalGenerator, Saved, digest
 
 _HOOKS = ("_backward_hooks", "_post_accumulate_grad_hooks")
 

@@ -17,10 +17,10 @@ from metisfl_learner.adapters.torch.classification import binary_accuracy, label
 from metisfl_learner.adapters.torch.labels import IGNORED
 from metisfl_learner.adapters.torch.losses import Loss
 from metisfl_learner.adapters.torch.means import Mean
-from metisfl_learner.adapters.torch.wrappers import unwrapped
+from metisfl_learner.adapters.torch.tensors.wrappers import unwrapped
 from metisfl_learner.adapters.transformers.padding import MASK, Collator, padded, padded_alone, without_unused_columns
 from metisfl_learner.adapters.transformers.splits import train_and_test
-from metisfl_learner.example_sets.description import TARGETS
+from metisfl_learner.checks.example_sets.description import TARGETS
 from metisfl_learner.learner import LearnerContext, Weights
 from metisfl_learner.pooling import PooledMetrics
 

@@ -11,7 +11,7 @@ from torch.nn.functional import pad
 from torch.nn.utils.rnn import pad_sequence
 
 from metisfl_learner.adapters.torch.labels import IGNORED
-from metisfl_learner.example_sets.description import TARGETS
+from metisfl_learner.checks.example_sets.description import TARGETS
 
 Collator: TypeAlias = Callable[[Sequence[Mapping[str, Any]]], Mapping[str, Any]]
 """From examples to a batch, such as transformers.DataCollatorForLanguageModeling."""

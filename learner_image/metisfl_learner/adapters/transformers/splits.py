@@ -9,8 +9,8 @@ import numpy as np
 from torch.utils.data import DataLoader, IterableDataset, Subset
 
 from metisfl_learner.adapters.torch.labels import IGNORED
-from metisfl_learner.example_sets.description import TARGETS
-from metisfl_learner.pending_warnings import Warn
+from metisfl_learner.checks.example_sets.description import TARGETS
+from metisfl_learner.warnings.pending_warnings import Warn
 
 HELD_OUT = 10
 """Of a data set without a labelled test split, every tenth example is held out."""

@@ -1,4 +1,4 @@
-"""What `metisfl check` says about a learner on the device of tests/simulated_gpu.py."""
+"""What `metisfl check` says about a learner on the device of tests/support/simulated_gpu.py."""
 
 import itertools
 import re
@@ -95,7 +95,7 @@ def test_the_gpu_of_a_learner_without_an_adapter_for_pytorch_is_found(monkeypatc
     }.items():
         monkeypatch.setattr(torch.cuda, name, lambda value=value: value)
     monkeypatch.setattr(torch.cuda, "memory_stats", lambda: {"allocation.all.allocated": next(allocations)})
-    output = CliRunner().invoke(main, ["check", "tests.unit.learner.test_training_checks:OwnLoop"]).output
+    output = CliRunner().invoke(main, ["check", "tests.support.last_value:OwnLoop"]).output
     assert "  device      cuda:0 (L4)\n" in output
     assert "KiB on cuda:0" in output
     assert "not compared: the learner's code chooses the device itself" in output

@@ -20,7 +20,7 @@ from metisfl_cli.learners import chosen_learner, read_federation
 from metisfl_cli.main import main
 from metisfl_cli.trial import learner as trial
 from metisfl_learner.tables import read_inputs
-from tests.unit.local.results.test_comparison import write_run
+from tests.support.written_runs import write_run
 
 LEARNER = """
 import torch

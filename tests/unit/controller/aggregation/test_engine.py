@@ -17,7 +17,7 @@ from metisfl_controller.aggregation import engine as engine_module
 from metisfl_controller.aggregation.engine import Engine
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
-from tests.waiting import eventually, until
+from tests.support.waiting import eventually, until
 
 LAYOUT = Layout.of({"a": np.zeros(4, np.float32), "empty": np.zeros(0), "n": np.zeros((), np.int64), "b": np.zeros(3)})
 ENCODING = Encoding(LAYOUT, Codec.FLOAT32)

@@ -27,7 +27,7 @@ from metisfl_controller.aggregation.registry import (
     rule_of,
 )
 from metisfl_controller.aggregation.rule import FUSED, Rule, RuleContext, Staged
-from tests.robust_rules import COMPARING
+from tests.support.robust_rules import COMPARING
 
 LAYOUT = Layout.of({"w": np.zeros(6400, np.float32), "wide": np.zeros(640), "n": np.zeros(64, np.int64)})
 SUMS = 8 * LAYOUT.parameters

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from metisfl_controller.conductor.accepted import AcceptedResults
+from metisfl_controller.conductor.versions.accepted import AcceptedResults
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 

@@ -7,7 +7,7 @@ from itertools import count
 from hypothesis import given
 from hypothesis import strategies as st
 
-from metisfl_controller.conductor.fold_order import ArrivalOrder, AtRoundEnd, LearnerOrder
+from metisfl_controller.conductor.versions.fold_order import ArrivalOrder, AtRoundEnd, LearnerOrder
 from metisfl_controller.rounds.bookkeeping.participation import Participant, Standing
 from metisfl_controller.rounds.messages import Fold
 from metisfl_controller.rounds.values.tasks import Kind, TaskId

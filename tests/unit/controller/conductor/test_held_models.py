@@ -17,13 +17,13 @@ from metisfl.wire.compression import Zstd
 from metisfl.wire.layout import Layout, aligned_zeros
 from metisfl.wire.transport import Transport
 from metisfl_controller.aggregation import mapped
-from metisfl_controller.conductor.held_models import HeldModels
-from metisfl_controller.conductor.served_versions import travelling_models
+from metisfl_controller.conductor.versions.held_models import HeldModels
+from metisfl_controller.conductor.versions.served_versions import travelling_models
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_learner.connection.held_model import HeldModel, OtherHeldError, StepDownload
 from metisfl_learner.connection.persistent_transfers import RefusedError
 from metisfl_learner.connection.transfers import TransferError, receive_attached
-from tests import formulas
+from tests.support import formulas
 
 pytestmark = pytest.mark.extended
 

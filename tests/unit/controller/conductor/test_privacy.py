@@ -9,7 +9,7 @@ from metisfl.differential_privacy.accountant import divergences, epsilon_of
 from metisfl.differential_privacy.shares import statistics_cost
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
-from metisfl_controller.conductor.privacy import PrivacyAccount
+from metisfl_controller.conductor.privacy.spending import PrivacyAccount
 from metisfl_controller.state.privacy import Spent
 
 STUDY = {"columns": [{"name": "age", "min": "0", "max": "100"}], "statistics": "Private"}

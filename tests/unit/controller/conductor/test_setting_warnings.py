@@ -8,11 +8,11 @@ import pytest
 from metisfl.federation.partitions import PartitionPlan
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import parse_federation
-from metisfl_controller.conductor.monitor import Monitor
+from metisfl_controller.conductor.monitoring.monitor import Monitor
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.warnings import WarningList
-from metisfl_learner.ignored_settings import ParameterCheck
-from metisfl_learner.parameters import Parameters
+from metisfl_learner.checks.ignored_settings import ParameterCheck
+from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.tasks.warnings import WarningSender
 from tests.conformance.rounds import context
 

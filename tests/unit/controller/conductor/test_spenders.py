@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from metisfl_controller.conductor.spenders import Spenders
+from metisfl_controller.conductor.privacy.spenders import Spenders
 from metisfl_controller.state.privacy import SpenderTable
 
 

@@ -15,7 +15,7 @@ from metisfl_controller.conductor.tables.statistics import Statistics
 from metisfl_controller.conductor.tables.sums.host import Services
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.statistics import StoredSum
-from tests.integration.in_process import federation
+from tests.support.in_process import federation
 
 TABLE = {"columns": [{"name": "age", "min": "0", "max": "100"}]}
 ANALYSES = [{"name": "baseline", "type": "Table"}]

@@ -26,7 +26,7 @@ from metisfl_controller.output.lineage import delivered_by, lineage, spec_digest
 from metisfl_controller.output.object_store import ObjectStore
 from metisfl_controller.output.urls import open_destination
 from metisfl_controller.state.records import Outcome, StoredVersion
-from tests.waiting import until
+from tests.support.waiting import until
 
 UID = "0123456789abcdef"
 ENDED = Outcome("Complete", "MaxRoundsReached", "done", 9.0, 2)

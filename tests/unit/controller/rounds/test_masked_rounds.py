@@ -27,7 +27,7 @@ from metisfl_controller.rounds.requests import Request
 from metisfl_controller.rounds.training.masked import messages as masks
 from metisfl_controller.rounds.training.masked.training import MaskedTraining
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
-from tests.unit.secure_aggregation.sessions import identities
+from tests.support.masking_sessions import identities
 
 pytestmark = pytest.mark.extended
 

@@ -14,7 +14,7 @@ from metisfl_controller.rounds.values.evaluation import Mean
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.store import Store
-from tests.unit.controller.state.test_store import LAYOUT, commit, model, record
+from tests.support.committed_versions import LAYOUT, commit, model, record
 
 
 async def test_parts_in_rounds_and_metrics_come_back(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ from typing import Any
 from metisfl_controller.output.lineage import lineage
 from metisfl_controller.state.records import Outcome
 from metisfl_controller.state.store import Store
-from tests.unit.controller.state.test_store import LAYOUT, model, record
-from tests.unit.operator.situations import federation
+from tests.support.committed_versions import LAYOUT, model, record
+from tests.support.operator_situations import federation
 
 
 def opened(directory: Path, uid: str = "u-1", **options: Any) -> closing[Store]:

@@ -10,13 +10,13 @@ from metisfl.spec import parse_federation
 from metisfl.wire.layout import Layout, TensorSpec
 from metisfl.wire.transport import Transport
 from metisfl_controller.aggregation.memory import ModelMemory
-from metisfl_controller.conductor.key_check import adopt_key, key_refusal
+from metisfl_controller.conductor.learners.key_check import adopt_key, key_refusal
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.store import Store
-from tests.integration.in_process import federation
+from tests.support.in_process import federation
 
 CENTRAL, SWARM = (parse_federation(federation(2, 1, topology={"type": kind})) for kind in ("Central", "Swarm"))
 LAYOUT = Layout((TensorSpec("w", "float32", (3,)),))

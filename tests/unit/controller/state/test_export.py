@@ -17,8 +17,8 @@ from metisfl_controller.state.export import export, plan_of
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.rule_states import RuleStates
 from metisfl_controller.state.store import Store
-from tests.unit.controller.state import test_rule_states as states
-from tests.unit.controller.state.test_store import LAYOUT, model, record
+from tests.support.committed_versions import LAYOUT, model, record
+from tests.unit.controller.state import with_rule_state
 
 
 def spec(count: int, **groups: int) -> FederationSpec:
@@ -67,9 +67,9 @@ def test_a_state_that_stays_behind_is_not_named_either(tmp_path: Path, monkeypat
     monkeypatch.setattr(RuleStates, "prune", lambda self: None)
     with closing(Store(tmp_path / "first", "uid-1", "digits")) as store:
         store.commit_initial(LAYOUT, model())
-        states.commit(store, 1)
+        with_rule_state.commit(store, 1)
     with closing(Store(tmp_path / "first", "uid-1", "digits", maker="Adam")) as store:
-        newest = states.commit(store, 2)
+        newest = with_rule_state.commit(store, 2)
         made = export(store, "digits", "uid-1", PartitionPlan(count=2, offsets={"a": 0}, sizes={"a": 2}))
         unpack(io.BytesIO(b"".join(made.content())), tmp_path / "second")
     assert [path.name for path in (tmp_path / "second" / "models").glob("*-rule*")] == ["v000002-rule.safetensors"]

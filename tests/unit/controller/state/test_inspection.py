@@ -12,7 +12,7 @@ import pytest
 
 from metisfl_controller.state.records import Outcome, StateError
 from metisfl_controller.state.store import Store
-from tests.unit.controller.state.test_store import LAYOUT, commit, model
+from tests.support.committed_versions import LAYOUT, commit, model
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from metisfl.spec.federation import FederationSpec
 from metisfl.wire.input_names import NO_NAMES
 from metisfl.wire.layout import Layout
 from metisfl.wire.unsent import ALL_SENT
-from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.rounds.plan import Plan, Target, quorum_of
 from metisfl_controller.rounds.policies.parameters import Merging
 from metisfl_controller.state.registry import SETUP_SECONDS, JoinRefusedError, Registry, UnknownLeaseError

@@ -7,16 +7,14 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
 from metisfl_controller.state.records import StateError, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.store import Store
-from tests.unit.controller.state.test_store import LAYOUT, model, record
-
-STATE = {"first": np.arange(100, dtype=np.uint8), "none": np.zeros(0, np.uint8)}
+from tests.support.committed_versions import LAYOUT, model
+from tests.unit.controller.state.with_rule_state import STATE, commit
 
 
 @pytest.fixture
@@ -24,13 +22,6 @@ def store(tmp_path: Path) -> Iterator[Store]:
     with closing(Store(tmp_path / "state", "uid-1", "digits")) as store:
         store.commit_initial(LAYOUT, model())
         yield store
-
-
-def commit(store: Store, number: int, **changes: object) -> StoredVersion:
-    state = store.write_rule_state(number, {"first": STATE["first"] + np.uint8(number), "none": STATE["none"]})
-    stored = store.write_model(number, LAYOUT, model(number))
-    store.commit_round(stored, record(number, **changes), state)
-    return stored
 
 
 def test_only_the_newest_versions_state_is_kept(store: Store) -> None:

@@ -30,7 +30,7 @@ from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.copier import BATCH, Copier
 from metisfl_controller.transfers.load import LoadMeter
 from metisfl_controller.transfers.uploads import Uploads
-from tests.waiting import until
+from tests.support.waiting import until
 
 ELEMENTS = (BATCH + 1) * CHUNK_BYTES // 4 + 5
 SECTIONS = Sections.of(Encoding(Layout.of({"w": np.zeros(ELEMENTS, np.float32)}), Codec.FLOAT32))

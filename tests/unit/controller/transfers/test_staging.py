@@ -22,7 +22,7 @@ from metisfl_controller.transfers import admission, staging
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.load import LoadMeter
 from metisfl_controller.transfers.staging import Slot, StagingPool, remove_left_overs
-from tests.waiting import until
+from tests.support.waiting import until
 
 NBYTES = 1000
 WAIT_SECONDS = 30.0

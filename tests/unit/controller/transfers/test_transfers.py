@@ -34,7 +34,7 @@ from metisfl_controller.transfers.checks import UploadError, check_evaluation
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.staging import Slot
 from metisfl_controller.transfers.uploads import Upload, Uploads
-from tests.waiting import until
+from tests.support.waiting import until
 
 SMALL = Encoding(Layout.of({"w": np.zeros(5, np.float32)}), Codec.FLOAT32)
 TASK = TaskId("uid", 1, Kind.TRAIN, 3, "a-0", 1)

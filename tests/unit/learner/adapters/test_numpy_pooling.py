@@ -8,18 +8,10 @@ from scipy.special import expit, softmax
 from sklearn.metrics import f1_score, log_loss, r2_score, roc_auc_score
 
 from metisfl.metrics.pooled import values_of
-from metisfl_learner.adapters.numpy import NumpyLearner
+from tests.support.constant_learner import Constant
 
 RANDOM = np.random.default_rng(0)
 LOGITS, CLASSES, LABELS = RANDOM.normal(size=(40, 3)), RANDOM.integers(3, size=40), RANDOM.integers(2, size=(40, 3))
-
-
-class Constant(NumpyLearner):
-    def gradient(self, weights, inputs, targets):
-        return {}
-
-    def measure(self, weights, inputs, targets):
-        return {}
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.private_training import PrivateTraining
-from tests.persons import check_persons, clipped_sum, step_sum
-from tests.private_training import check_clipping, check_noise
+from tests.support.persons import check_persons, clipped_sum, step_sum
+from tests.support.private_training import check_clipping, check_noise
 
 RANDOM = np.random.default_rng(0)
 X = RANDOM.normal(size=(60, 4))

@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader, TensorDataset
 from metisfl.differential_privacy.integer_noise import SCALE
 from metisfl_learner.adapters.sklearn import SklearnLearner
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.persons import PersonIds
+from metisfl_learner.context.persons import PersonIds
 
 X = np.random.default_rng(0).normal(size=(90, 3)).astype(np.float32)
 

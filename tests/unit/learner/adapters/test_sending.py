@@ -12,8 +12,8 @@ from torch import nn
 
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.adapters.torch.sending import Send, roles
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, task
+from metisfl_learner.adapters.torch.tensors.sending import Send, roles
+from tests.support.torch_samples import INPUTS, LABELS, task
 
 
 def model() -> nn.Module:

@@ -22,6 +22,7 @@ from sklearn.preprocessing import StandardScaler
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
 from metisfl_learner.learner import Progress
+from tests.unit.learner.adapters.sklearn_rounds import average, task
 
 Context = Callable[..., LearnerContext]
 X, Y = load_digits(return_X_y=True)
@@ -29,20 +30,9 @@ X = X / 16.0
 DIGITS = range(10)
 
 
-def task(number: int = 1, **changes: Any) -> TrainingTask:
-    given = {"epochs": 2, "batch_size": 32, "learning_rate": 0.1, "seed": number}
-    return TrainingTask(round=number, **{**given, **changes})
-
-
 def epochs_of(task: TrainingTask, examples: int = len(X)) -> list[Any]:
     """The order of the examples in each epoch."""
     return np.split(np.concatenate(list(task.batches(examples))), task.epochs)
-
-
-def average(results: Sequence[Any]) -> dict[str, Any]:
-    sizes = [result.examples for result in results]
-    names = results[0].weights
-    return {name: np.average([r.weights[name] for r in results], axis=0, weights=sizes) for name in names}
 
 
 def assert_same(first: Mapping[str, Any], second: Mapping[str, Any], names: Sequence[str]) -> None:

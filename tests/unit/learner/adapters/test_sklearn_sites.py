@@ -26,8 +26,8 @@ from metisfl.wire.input_names import InputNames
 from metisfl.wire.model_files import Model
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.sklearn import SklearnLearner, load_model
-from metisfl_learner.ignored_settings import DEFAULT_LEARNING_RATE
-from tests.unit.learner.adapters.test_sklearn_learner import average, task
+from metisfl_learner.checks.ignored_settings import DEFAULT_LEARNING_RATE
+from tests.unit.learner.adapters.sklearn_rounds import average, task
 
 NOISE = np.random.default_rng(0).normal(size=(600, 3))
 HALVES = np.arange(600) % 2

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, RandomSampler
 
-from metisfl_learner.adapters.torch.step_sizes import step_sizes
+from metisfl_learner.adapters.torch.batch_sizes import step_sizes
 
 DATA = range(11)
 

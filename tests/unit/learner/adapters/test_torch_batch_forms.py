@@ -6,8 +6,8 @@ from torch import nn
 from torch.utils.data import DataLoader
 
 from metisfl_learner.adapters.torch import TorchLearner
+from tests.support.torch_samples import INPUTS, arrays, assert_equal, network, task
 from tests.unit.learner.adapters.torch_losses import COMPARING, TARGETS, CoxInside, cox, dice_of_each, root_of_mean
-from tests.unit.learner.adapters.torch_samples import INPUTS, arrays, assert_equal, network, task
 
 pytestmark = pytest.mark.extended
 

@@ -15,7 +15,7 @@ from torch.utils.data import BatchSampler, DataLoader, Dataset, IterableDataset,
 
 from metisfl_learner import LearnerContext, TaskCancelled, TrainingTask
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
+from tests.support.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
 
 Context = Callable[..., LearnerContext]
 

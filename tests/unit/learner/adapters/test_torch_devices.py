@@ -12,7 +12,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from metisfl_learner import LearnerContext, ParameterError
 from metisfl_learner.adapters.torch import TorchLearner, devices
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, network, task
+from tests.support.torch_samples import INPUTS, LABELS, network, task
 
 Context = Callable[..., LearnerContext]
 DATA = (INPUTS, LABELS)
@@ -117,7 +117,7 @@ def test_a_gpu_that_pytorch_cannot_use_is_reported(
     remedy: str,
 ) -> None:
     use_gpus(monkeypatch, 0)
-    monkeypatch.setattr("metisfl_learner.devices.visible_gpus", lambda environment: ["0"])
+    monkeypatch.setattr("metisfl_learner.context.devices.visible_gpus", lambda environment: ["0"])
     monkeypatch.setattr(torch.version, "cuda", cuda)
     TorchLearner(make_context(device="cpu"), network(), DATA, DATA)
     assert not caplog.records

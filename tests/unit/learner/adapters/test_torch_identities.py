@@ -13,28 +13,10 @@ from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoi
 from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
 from metisfl_learner.adapters.torch.script_model import ScriptModule
-from metisfl_learner.adapters.torch.sending import roles
+from metisfl_learner.adapters.torch.tensors.sending import roles
+from tests.support.renamed_parameters import DATA, X, network, renamed, with_state
 
-X = np.random.default_rng(0).normal(size=(8, 3)).astype(np.float32)
-DATA = X, (X[:, 0] > 0).astype(np.int64)
 TASK = TrainingTask(1, 2, 4, 0.1, seed=0)
-
-
-def network(wrap=lambda layer: layer):
-    torch.manual_seed(0)
-    model = nn.Sequential(wrap(nn.Sequential(nn.Linear(3, 3), nn.BatchNorm1d(3))), nn.Linear(3, 2))
-    model[0][0].bias.requires_grad_(False)
-    return model
-
-
-def with_state(model, change):
-    whole = model.state_dict
-    model.state_dict = lambda *_, **__: change(whole())
-    return model
-
-
-def renamed(model, convert=lambda tensor: tensor):
-    return with_state(model, lambda state: {f"short.{name}": convert(value) for name, value in state.items()})
 
 
 @pytest.mark.parametrize("build", [lambda: network(checkpoint_wrapper), lambda: renamed(network())])

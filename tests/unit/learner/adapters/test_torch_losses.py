@@ -7,7 +7,7 @@ from torch.nn import functional
 from torch.utils.data import DataLoader
 
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, assert_equal, network, task
+from tests.support.torch_samples import INPUTS, LABELS, assert_equal, network, task
 
 SCORES = INPUTS[:, :3]
 BINARY = (INPUTS[:, 1:] > -0.5).float()

@@ -12,8 +12,8 @@ from torch import nn
 
 from metisfl_learner import TrainingResult
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.adapters.torch import weights as state
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, network, task
+from metisfl_learner.adapters.torch.tensors import weights as state
+from tests.support.torch_samples import INPUTS, LABELS, arrays, network, task
 
 
 def read_only(weights: dict[str, Any]) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from torch import nn
 
 from metisfl_learner import LearnerContext
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, network
+from tests.support.torch_samples import INPUTS, LABELS, network
 
 Context = Callable[..., LearnerContext]
 VALUES = INPUTS @ torch.tensor([1.0, -2.0, 3.0, 0.0])

@@ -17,8 +17,8 @@ from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, network
-from tests.unit.learner.tasks.ungated import train
+from tests.support.torch_samples import INPUTS, LABELS, arrays, network
+from tests.support.ungated import train
 
 
 class Parameters(Learner):

@@ -14,7 +14,7 @@ from torch import nn
 from metisfl import logs
 from metisfl_learner import LearnerContext, PartitionPlace
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
+from tests.support.torch_samples import INPUTS, LABELS, arrays, assert_equal, network, task
 
 Context = Callable[..., LearnerContext]
 DATA = (INPUTS, LABELS)

@@ -6,7 +6,7 @@ from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.privacy.rules import PolicyError
-from tests.site_gate import GatedSite, really_used
+from tests.support.site_gate import GatedSite, really_used
 
 ROWS = TensorDataset(torch.arange(25.0)[:, None], torch.arange(25) % 2)
 DATA = {

@@ -8,7 +8,7 @@ from torch.nn import functional
 
 from metisfl.metrics.pooled import values_of
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS
+from tests.support.torch_samples import INPUTS, LABELS
 
 ONE_HOT = functional.one_hot(LABELS).float()
 

@@ -12,12 +12,12 @@ from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 
 from metisfl.differential_privacy.budget import Budget
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.adapters.torch.clipping import add_clipped
+from metisfl_learner.adapters.torch.privacy.clipping import add_clipped
 from metisfl_learner.private_training import PrivateTraining
-from tests.persons import check_persons
-from tests.private_training import check_clipping, check_noise, step
+from tests.support.persons import check_persons
+from tests.support.private_training import check_clipping, check_noise, step
+from tests.support.torch_samples import INPUTS, LABELS, network, task
 from tests.unit.learner.adapters.torch_losses import COMPARING, MEANS, TARGETS, CoxInside
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, network, task
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""TorchLearner gives the CPU's weights, metrics and warnings on the strict device of tests/simulated_gpu.py."""
+"""TorchLearner gives the CPU's weights, metrics and warnings on the strict device of tests/support/simulated_gpu.py."""
 
 from contextlib import nullcontext
 from dataclasses import replace
@@ -15,8 +15,8 @@ from metisfl_learner import TrainingTask
 from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.private_training import PrivateTraining
 from tests.conformance.rounds import context
-from tests.integration.script.test_script_own_code import check_restart_with_head
-from tests.private_training import step
+from tests.support.private_training import step
+from tests.support.script_rounds import check_restart_with_head
 
 pytestmark = pytest.mark.extended
 
@@ -92,7 +92,7 @@ def two_rounds(device, norm=nn.BatchNorm2d, outputs=3, y=Y, data=None, private=F
 def outcome(device, set_up):
     if device == "cpu" or set_up == "float16":  # GradScaler avoids float64 only on the devices that it knows
         return two_rounds(device, **SET_UPS[set_up])
-    from tests.simulated_gpu import without_float64
+    from tests.support.simulated_gpu import without_float64
 
     with without_float64():
         return two_rounds(device, **SET_UPS[set_up])
@@ -130,7 +130,7 @@ def test_a_restarted_script_continues_with_the_random_numbers_of_its_device(seco
 
 
 def mistake(name):
-    from tests.simulated_gpu import without_float64
+    from tests.support.simulated_gpu import without_float64
 
     tensor = torch.ones(2, device="sim")
     with without_float64():
@@ -145,7 +145,7 @@ def test_the_device_refuses_what_a_gpu_refuses(second_device, name, error):
 
 def noise_on(device, has_float64):
     """The noise of one step of a model without gradients, and the bytes that went to the device for each value."""
-    from tests.simulated_gpu import COUNTS, without_float64
+    from tests.support.simulated_gpu import COUNTS, without_float64
 
     model = nn.Sequential(nn.Flatten(), nn.Linear(16, DEVICE_BLOCK // 16))
     site = replace(context(), parameters={"device": device}, private_training=True)

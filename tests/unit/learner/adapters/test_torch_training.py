@@ -10,7 +10,7 @@ from torch.utils.data import DataLoader, Subset, TensorDataset
 
 from metisfl_learner.adapters.torch import TorchLearner, names_without_batch_norm
 from tests.conformance.rounds import federate
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, assert_equal, network, task
+from tests.support.torch_samples import INPUTS, LABELS, assert_equal, network, task
 
 DATA = (INPUTS, LABELS)
 

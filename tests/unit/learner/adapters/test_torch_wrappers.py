@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
-from tests.unit.learner.adapters.torch_samples import INPUTS, LABELS, assert_equal, network, task
+from tests.support.torch_samples import INPUTS, LABELS, assert_equal, network, task
 
 DATA = INPUTS, LABELS
 

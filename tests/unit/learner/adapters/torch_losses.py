@@ -4,7 +4,7 @@ import torch
 from torch import nn
 from torch.nn import functional
 
-from tests.unit.learner.adapters.torch_samples import LABELS, RANDOM
+from tests.support.torch_samples import LABELS, RANDOM
 
 TARGETS = torch.stack([torch.tensor(RANDOM.exponential(size=23)).float(), (LABELS > 0).float()], dim=1)
 

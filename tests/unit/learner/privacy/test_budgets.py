@@ -9,7 +9,6 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
-from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.budget_file import FILE
 from metisfl.sites.policy import PolicySpec
 from metisfl.sites.record import Record
@@ -19,31 +18,12 @@ from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.privacy.safeguards import Safeguards
-from metisfl_learner.user_code.checks import OutOfBudgetError
-from tests.unit.learner.privacy.test_policy import LOG, terms
-
-STEPS = Steps(rate=0.1, count=10, rounds_left=1, rounds=1)
-NOISE = 1.5
-AFFORDABLE = max(n for n in range(1, 20) if epsilon_of(divergences(0.1, NOISE, 10 * n), 1e-5) <= 3)
-
-
-def private(uid="first", epsilon=3, noise=NOISE, delta=1e-5, **fields):
-    budget = pb.DifferentialPrivacy(epsilon=epsilon, delta=delta, clip_norm=1, noise_multiplier=noise)
-    return terms(federation_uid=uid, differential_privacy=budget, **fields)
+from tests.unit.learner.privacy.policy_terms import LOG, terms
+from tests.unit.learner.privacy.private_trainings import AFFORDABLE, NOISE, STEPS, private, trainings
 
 
 def site(folder, **options):
     return SiteBudget(SiteRecord(Record(folder, "tumours")), 3, 1e-5, **options)
-
-
-def trainings(folder, offered, site=None, most=100, known=()):
-    """How many are allowed, each by a new process."""
-    for done in range(most):
-        try:
-            Budgets(folder, site).charge(offered, STEPS, known, Mock())
-        except (OutOfBudgetError, PolicyError):
-            return done
-    return most
 
 
 def test_each_federation_has_a_budget_and_one_that_continues_another_inherits_its_loss(tmp_path):

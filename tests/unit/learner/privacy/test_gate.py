@@ -21,8 +21,8 @@ from metisfl_learner.privacy.ledger import Ledger, Site
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.tasks.failures import MAX_FAILURES, failure_of
 from metisfl_learner.user_code.checks import RaisedError
-from tests.site_gate import GatedSite, really_used
-from tests.unit.learner.privacy.test_policy import terms
+from tests.support.site_gate import GatedSite, really_used
+from tests.unit.learner.privacy.policy_terms import terms
 
 
 def looping(examples, seen=None):

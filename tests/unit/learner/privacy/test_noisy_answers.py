@@ -29,8 +29,8 @@ from metisfl_learner.tables.access import TableAccess
 from metisfl_learner.tables.contribution import StatisticsNeeded
 from metisfl_learner.tasks.execution import context_of
 from metisfl_learner.tasks.warnings import WarningSender
-from tests.promises import accountant
-from tests.unit.learner.privacy.test_policy import LOG, terms
+from tests.support import accountant
+from tests.unit.learner.privacy.policy_terms import LOG, terms
 
 COLUMNS = [{"name": "age", "min": "0", "max": "100"}, {"name": "sex", "type": "Category", "values": ["f", "m"]}]
 TABLE = {"columns": COLUMNS, "statistics": "Private"}

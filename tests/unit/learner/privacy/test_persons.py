@@ -20,8 +20,8 @@ from metisfl.spec import parse_federation
 from metisfl.wire.capabilities import KNOWN, announced, refusal
 from metisfl_learner import Capability, TrainingResult
 from metisfl_learner.adapters.sklearn import SklearnLearner
+from metisfl_learner.context.persons import ROWS_PER_STEP, Persons
 from metisfl_learner.exits import FatalError
-from metisfl_learner.persons import ROWS_PER_STEP, Persons
 from metisfl_learner.privacy.budgets import Budgets, SiteBudget, Steps
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.record import SiteRecord
@@ -37,7 +37,7 @@ from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import LearnerError, OutOfBudgetError
 from metisfl_learner.user_code.loading import EntrypointError
 from metisfl_site.record_text import left_lines, left_of
-from tests.persons import person_terms
+from tests.support.persons import person_terms
 
 COLUMNS = [{"name": "age", "min": "0", "max": "1000"}, {"name": "ill", "type": "Category", "values": ["no", "yes"]}]
 TABLE = {"columns": COLUMNS, "target": "ill", "person": "Patient", "scaling": "Range", "statistics": "Disabled"}

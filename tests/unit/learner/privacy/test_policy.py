@@ -6,24 +6,15 @@ from unittest.mock import Mock
 import pytest
 
 from metisfl.encryption.keys import ModelKey
-from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl.proto.v1 import model_pb2
 from metisfl.secure_aggregation.errors import SecureAggregationError
 from metisfl.sites.policy import PolicySpec
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.rules import PolicyError, Rules
 from metisfl_learner.privacy.safeguards import Safeguards
-from metisfl_learner.terms import Terms
-from tests.unit.secure_aggregation.sessions import identities
-
-LOG = logger("test")
-
-
-def terms(contributors=None, **fields):
-    secure = None if contributors is None else pb.SecureAggregation(min_contributors=contributors)
-    return Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, secure_aggregation=secure, **fields))
+from tests.support.masking_sessions import identities
+from tests.unit.learner.privacy.policy_terms import LOG, terms
 
 
 @pytest.mark.parametrize("restarts", [False, True])

@@ -24,7 +24,7 @@ from metisfl_learner.privacy.record import SiteRecord
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.settings import Settings
 from metisfl_learner.process.site import site_gate
-from tests.unit.learner.privacy.test_budgets import AFFORDABLE, NOISE, STEPS, private, trainings
+from tests.unit.learner.privacy.private_trainings import AFFORDABLE, NOISE, STEPS, private, trainings
 
 BUDGET = {"differentialPrivacy": {"maxEpsilon": "3"}}
 

@@ -34,11 +34,11 @@ from metisfl_learner.session.task_tracker import Continue, Start, TaskTracker
 from metisfl_learner.updates.share import Share
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
-from metisfl_site.offers.pages import _contribution
-from tests.shared_noise import PERSONS, ROWS, check_share, shared_terms, trained
-from tests.unit.learner.privacy.test_identity_promises import LOG, NOISE, Controller, Story, with_earlier, with_layout
-from tests.unit.learner.privacy.test_masking import ARRAYS, Site
-from tests.unit.secure_aggregation.sessions import identities
+from metisfl_site.offers.text.pages import _contribution
+from tests.support.masking_sessions import identities
+from tests.support.shared_noise import PERSONS, ROWS, check_share, shared_terms, trained
+from tests.unit.learner.privacy.identity_stories import LOG, NOISE, Controller, Story, with_earlier, with_layout
+from tests.unit.learner.privacy.masking_sites import ARRAYS, Site
 
 STEP = SharedStep(1, 2, 2, 0.1)
 SIZE, ONES = ROWS.shape[1], np.ones(len(ROWS))

@@ -18,7 +18,7 @@ from metisfl_learner.exits import FatalError
 from metisfl_learner.session import hangs
 from metisfl_learner.session.hangs import HangWatch, log_when_slow
 from metisfl_learner.user_code.worker import Call, Worker
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.extended
 

@@ -8,8 +8,8 @@ from metisfl.api import WarningDocument
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER
 from metisfl_learner.aggregator.warnings import forward_warnings
-from metisfl_learner.pending_warnings import PendingWarnings
 from metisfl_learner.tasks.warnings import WarningSender
+from metisfl_learner.warnings.pending_warnings import PendingWarnings
 
 
 def test_a_warning_is_sent_once_on_each_stream():

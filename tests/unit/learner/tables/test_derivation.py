@@ -25,7 +25,7 @@ from metisfl.tables.preparation import Preparation, change_of
 from metisfl.tables.questions import Excluded
 from metisfl.wire.capabilities import EXPRESSIONS, announced, refusal
 from metisfl.wire.model_files import PREPARATION_FILE
-from metisfl.wire.sums import SumError, Summands
+from metisfl.wire.sums import SumError
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.approval import Approval
 from metisfl_learner.privacy.gate import Gate
@@ -38,6 +38,7 @@ from metisfl_learner.tables.options import FileOptions
 from metisfl_learner.tables.splitting import Share
 from metisfl_learner.terms import Terms
 from metisfl_site.offers.conflicts import conflicts
+from tests.support.derived_tables import federation, site_of, total
 
 EXAMPLE = Path(__file__).parents[4] / "examples/published-study"
 EXPECTED = json.loads(Path(__file__).with_name("breast.json").read_text())
@@ -47,30 +48,9 @@ UNSCALED = {"statistics": "Disabled", "scaling": "None"}
 MEAN = {"name": "mean", "type": "Table", "columns": ["weight"]}
 
 
-def federation(columns=("age", "weight"), table=None, **fields):
-    declared = {"columns": [{"name": each} if isinstance(each, str) else each for each in columns], **(table or {})}
-    spec = {"table": declared, "learner": {"dataset": "patients"}, "learnerGroups": [{"name": "sites"}], **fields}
-    spec["learner"] |= {} if fields.get("analyses") else {"entrypoint": "own:Learner"}
-    document = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "f"}, "spec": spec}
-    return parse_federation(document)
-
-
 def terms_of(spec, **fields):
     fields |= {"table": table_of(spec), "analyses": analyses_json(spec.analyses), "federation_uid": "uid"}
     return Terms.of(pb.JoinResponse(codec=model_pb2.CODEC_FLOAT32, federation="f", **fields))
-
-
-def site_of(spec, source, parameters=None, *, masked=False):
-    tables = TableAccess(table_of(spec), analyses=analyses_json(spec.analyses), masked=masked)
-    with pytest.raises(StatisticsNeeded) as needed:
-        tables.read_for_analyses(str(source), FileOptions().overridden_by(parameters or {}), Mock(), Mock())
-    return needed.value.contribution
-
-
-def total(sites, question):
-    answers = [site.answer(question.to_json()) for site in sites]
-    wide = tuple(map(sum, zip(*(each.wide for each in answers), strict=True)))
-    return Summands(wide, sum(each.counts for each in answers))
 
 
 def table(spec, source, parameters=None, **fields):

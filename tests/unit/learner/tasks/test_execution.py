@@ -18,7 +18,7 @@ from metisfl_learner.tasks.execution import PreparedLearner, evaluate, initialis
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import LearnerError
 from metisfl_learner.user_code.loading import EntrypointError
-from tests.unit.learner.tasks.ungated import train
+from tests.support.ungated import train
 
 TASK = pb.Task(
     task_id="t",

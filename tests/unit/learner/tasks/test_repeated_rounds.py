@@ -15,7 +15,7 @@ from metisfl_learner.adapters.torch import TorchLearner
 from metisfl_learner.adapters.torch.kept_state import KeptState
 from metisfl_learner.learner import Progress
 from metisfl_learner.tasks import execution
-from tests.unit.learner.tasks.ungated import train
+from tests.support.ungated import train
 
 
 class Stateful(TorchLearner):

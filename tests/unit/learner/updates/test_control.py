@@ -22,13 +22,13 @@ from metisfl.wire.transport import Transport
 from metisfl_learner import Learner, LearnerContext, TrainingTask
 from metisfl_learner.adapters.numpy import NumpyLearner
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.array_stores import ArrayStore, FileStore, MemoryStore
 from metisfl_learner.learner import Progress
+from metisfl_learner.state.array_stores import ArrayStore, FileStore, MemoryStore
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.updates.control_variates import ControlVariate
 from metisfl_learner.updates.results import ReceivedModel
 from metisfl_learner.user_code.checks import LearnerError
-from tests.unit.learner.tasks.ungated import train
+from tests.support.ungated import train
 
 Context = Callable[..., LearnerContext]
 

@@ -17,7 +17,7 @@ from metisfl.wire import frames
 from metisfl.wire.codecs import Codec
 from metisfl.wire.layout import Layout
 from metisfl.wire.transport import Transport
-from metisfl_learner.array_stores import FileStore, MemoryStore
+from metisfl_learner.state.array_stores import FileStore, MemoryStore
 from metisfl_learner.updates.encoder import Stores, UpdateEncoder
 from metisfl_learner.updates.error_feedback import ErrorFeedback
 from metisfl_learner.user_code.checks import LearnerError

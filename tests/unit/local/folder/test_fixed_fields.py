@@ -16,8 +16,8 @@ from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from metisfl_driver.local.folder.marker import MARKER
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError
-from tests.integration.in_process import federation as document
-from tests.unit.controller.state.test_store import LAYOUT, model
+from tests.support.committed_versions import LAYOUT, model
+from tests.support.in_process import federation as document
 
 MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}
 MEDIAN = {"aggregation": {"rule": "Median"}}

@@ -15,8 +15,8 @@ from metisfl.host.disks import DiskError
 from metisfl.spec import Federation, load_federation, parse_federation
 from metisfl_driver.local.folder.marker import MARKER
 from metisfl_driver.local.folder.run_folder import RunFolder, RunFolderError, new_folder
-from tests.unit.archive.test_archive import CONTENTS, MANIFEST, archive
-from tests.unit.local.samples import YAML
+from tests.support.archives import CONTENTS, MANIFEST, archive
+from tests.support.local_samples import YAML
 
 
 def federation(name: str = "digits") -> Federation:

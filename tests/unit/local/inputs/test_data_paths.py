@@ -9,7 +9,7 @@ import yaml
 
 from metisfl.spec import parse_federation
 from metisfl_driver.local.inputs.data_paths import with_data_paths
-from tests.unit.local.samples import YAML
+from tests.support.local_samples import YAML
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from metisfl.api import FederationState
 from metisfl.spec import SpecError, parse_federation
 from metisfl_driver.local.folder.marker import RunIdentity
 from metisfl_driver.local.inputs.initial_model import with_initial_model
-from tests.unit.local.samples import YAML, federation_document, rounds
+from tests.support.local_samples import YAML, federation_document, rounds
 
 
 def located(folder: Path, **initial: Any) -> str | None:

@@ -17,7 +17,7 @@ from metisfl_driver.display.live import frame
 from metisfl_driver.display.trends import Trend, trends
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.outcome import Outcome, result_lines
-from tests.unit.local.samples import START, YAML, judged
+from tests.support.local_samples import START, YAML, judged
 
 
 def federation(**spec: Any) -> Federation:

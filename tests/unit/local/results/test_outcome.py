@@ -10,7 +10,7 @@ from metisfl.api import MetricValue, PrivacyDocument, WarningDocument
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.run import interrupted
-from tests.unit.local.samples import federation_document, rounds
+from tests.support.local_samples import federation_document, rounds
 
 
 def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from metisfl.api import FederationState
 from metisfl.page import headers, live_page
 from metisfl_driver.local.results.record import RunRecord, installed_versions
 from metisfl_driver.local.results.report import render, write_report
-from tests.unit.local.samples import record
+from tests.support.local_samples import record
 
 
 class Page(HTMLParser):

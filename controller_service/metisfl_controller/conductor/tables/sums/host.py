@@ -15,7 +15,7 @@ from metisfl.tables.questions import Question
 from metisfl.text import listed, plural
 from metisfl.wire.sums import SumError, Summands
 from metisfl_controller.conductor.background import Background
-from metisfl_controller.conductor.connections import Connections
+from metisfl_controller.conductor.learners.connections import Connections
 from metisfl_controller.conductor.tables.sums.rounds import SumRounds
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.values.names import by_number

@@ -11,7 +11,7 @@ from metisfl.wire.codecs import Codec, Encoding
 from metisfl.wire.layout import Layout
 from metisfl_controller.aggregation.rule import Rule, Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
-from tests.robust_rules import BY_COORDINATE, ROBUST, learners_needed, robust_rule
+from tests.support.robust_rules import BY_COORDINATE, ROBUST, learners_needed, robust_rule
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("kernels")]
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import ml_dtypes
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from metisfl.wire.codecs import Codec, Encoding
@@ -19,11 +18,11 @@ from metisfl_controller.aggregation.mapped import mapped_zeros
 from metisfl_controller.aggregation.rule import Staged
 from metisfl_controller.aggregation.rules.fedavg import FedAvg
 from metisfl_controller.aggregation.rules.mean import MeanOptions
+from tests.unit.controller.aggregation.rules.averages import FAST, average, exact_mean, staged, summation_bound
 
 FLOATS = ("float16", "bfloat16", "float32", "float64")
 INTEGERS = ("int8", "int16", "int32", "int64", "uint8")
 LOSSY = tuple(codec for codec in Codec if not codec.lossless)
-FAST = settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 pytestmark = pytest.mark.usefixtures("kernels")
 
@@ -46,29 +45,6 @@ def random_models(rng: np.random.Generator, dtype: str, count: int, size: int) -
     # Sums of products with weights stay below 2**53, so float64 is exact and so is the oracle.
     bound = min(np.iinfo(kind).max, 2**30)
     return [rng.integers(max(-bound, np.iinfo(kind).min), bound, size, dtype=kind) for _ in range(count)]
-
-
-def exact_mean(models: Sequence[np.ndarray], weights: Sequence[float]) -> np.ndarray:
-    """Σ w·m / Σ w in float64; the order of summing is the only freedom the kernels have."""
-    stacked = np.stack(models).astype(np.float64)
-    return np.average(stacked, axis=0, weights=np.array(weights, np.float64))
-
-
-def summation_bound(models: Sequence[np.ndarray]) -> np.ndarray:
-    """What the docstrings of fold and FedAvg allow, twice, as the oracle rounds as well."""
-    magnitude = np.abs(np.stack(models).astype(np.float64)).max(axis=0)
-    return magnitude * 2 * (len(models) + 2) * 2.0**-53
-
-
-def staged(encoding: Encoding, model: np.ndarray, weight: float) -> Staged:
-    return Staged(encoding.encode(encoding.layout.pack({"t": model})), weight)
-
-
-def average(models: Sequence[np.ndarray], weights: Sequence[float]) -> np.ndarray:
-    encoding = Encoding(Layout.of({"t": models[0]}), Codec.FLOAT32)
-    rule = FedAvg(encoding)
-    rule.fold([staged(encoding, model, weight) for model, weight in zip(models, weights, strict=True)])
-    return encoding.layout.views(rule.finish())["t"]
 
 
 # ---- dtypes

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.controller.aggregation.rules.test_fedavg import FAST, average, exact_mean, summation_bound
+from tests.unit.controller.aggregation.rules.averages import FAST, average, exact_mean, summation_bound
 
 pytestmark = pytest.mark.usefixtures("kernels")
 

@@ -23,8 +23,8 @@ from metisfl_controller.aggregation.rules.geometric_median import GeometricMedia
 from metisfl_controller.aggregation.rules.krum import Krum, MultiKrum
 from metisfl_controller.aggregation.rules.median import Median
 from metisfl_controller.aggregation.rules.trimmed_mean import TrimmedMean, trimmed_on_each_side
-from tests.robust_rules import COMPARING, ROBUST, UNWEIGHTED, robust_rule
-from tests.unit.controller.aggregation.rules import oracles
+from tests.support import rule_oracles as oracles
+from tests.support.robust_rules import COMPARING, ROBUST, UNWEIGHTED, robust_rule
 from tests.unit.controller.aggregation.rules.samples import FLOATS, FROZEN, Arrays, Round, stepped
 
 FAST = settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])

@@ -18,7 +18,7 @@ from metisfl_controller.aggregation.kernels.networks import sorting_network
 from metisfl_controller.aggregation.kernels.products import PIECE, add_products
 from metisfl_controller.aggregation.kernels.ranks import sum_around_median, sum_ranks
 from metisfl_controller.aggregation.rules.distances import squared_distances
-from tests.unit.controller.aggregation.rules import oracles
+from tests.support import rule_oracles as oracles
 from tests.unit.controller.aggregation.rules.samples import FLOATS, dtype_of
 
 FAST = settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])

@@ -1,0 +1,470 @@
+"""Learners' connections: their leases, and the streams on which they receive tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from metisfl.api.documents import LearnerState
+from metisfl.exits import POLICY_REFUSAL
+from metisfl.logs import ContextLogger
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.wire.capabilities import (
+    ATTACHMENTS,
+    COLUMN_SUMS,
+    PARTIAL_MODELS,
+    POOLED_CURVES,
+    ROWS_OF_PERSONS,
+    STABLE_SPLIT,
+    Need,
+    refusal,
+)
+from metisfl.wire.input_names import NO_NAMES, InputNames
+from metisfl.wire.layout import Layout
+from metisfl.wire.rpc import AGGREGATOR
+from metisfl.wire.unsent import ALL_SENT, UnsentTensors
+from metisfl.wire.wrapped_names import counterparts, renamed
+from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.learners.activities import Activities
+from metisfl_controller.conductor.learners.key_check import adopt_key, key_refusal
+from metisfl_controller.conductor.learners.task_messages import stop_message
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.registry import Learner, Registry
+
+_ACTIVITIES = {
+    pb.ACTIVITY_IDLE: "Idle",
+    pb.ACTIVITY_DOWNLOADING: "Downloading",
+    pb.ACTIVITY_EVALUATING: "Evaluating",
+    pb.ACTIVITY_TRAINING: "Training",
+    pb.ACTIVITY_UPLOADING: "Uploading",
+    pb.ACTIVITY_INITIALISING: "Initialising",
+    pb.ACTIVITY_MERGING: "Merging",
+    pb.ACTIVITY_UNRESPONSIVE: "Unresponsive",
+}
+_DEPARTURES: dict[int, LearnerState] = {
+    pb.LEAVE_REASON_PAUSED: LearnerState.PAUSED,
+    pb.LEAVE_REASON_DECLINED: LearnerState.DECLINED,
+    pb.LEAVE_REASON_PREPARING: LearnerState.PREPARING,
+}
+_WORK = frozenset(
+    {
+        pb.ACTIVITY_INITIALISING,
+        pb.ACTIVITY_DOWNLOADING,
+        pb.ACTIVITY_EVALUATING,
+        pb.ACTIVITY_TRAINING,
+        pb.ACTIVITY_MERGING,
+    }
+)
+_WRAPPERS_REMEDY = (
+    "with frozen tensors or a swarm, the names must be equal: use torch.compile and DataParallel as the other learners "
+    "do, with the same release, and start this learner again"
+)
+_OTHER_LAYOUT = "this learner's model has another layout than the federation's: "
+"""Learners recognise these words."""
+_USE_TORCH = ("torch", "lightning", "transformers", "script")
+_EARLIER_REMEDY = (
+    "release 0.3 takes parameters in a checkpoint wrapper or with renamed keys for buffers; if this learner has that "
+    "release, upgrade it"
+)
+_BUFFERS_REMEDY = (
+    "earlier releases of FlowerLearner declare buffers as trainable: upgrade all learners, or start a new federation "
+    "with `self.not_trainable = []` at the end of your class's constructor"
+)
+
+
+@dataclass(eq=False)
+class TaskStream:
+    """A learner's open Tasks call. Tasks in `outbox` are sent. An exception in it ends the stream."""
+
+    learner: Learner
+    outbox: asyncio.Queue[pb.Task | Exception] = field(default_factory=asyncio.Queue)
+
+
+class StreamRefusedError(Exception):
+    """Ends a learner's task stream permanently. The text is sent to the learner."""
+
+
+class LeaseEndedError(Exception):
+    """Ends a learner's task stream. The learner may join again."""
+
+
+@dataclass(eq=False)
+class Connections:
+    """The connected learners and their streams. `handle` receives events for learners that become ready or are lost."""
+
+    registry: Registry
+    committed: CommittedState
+    handle: Callable[[m.Event], None]
+    clock: Clock
+    log: ContextLogger
+    needs: Sequence[Need] = ()
+    """Capabilities that learners must have."""
+    activities: Activities = field(default_factory=Activities)
+    no_aggregators: str | None = None
+    """Why learners cannot be aggregators."""
+    hides_activity: bool = False
+    """Learners that train are shown as idle, because who takes part in a round is secret."""
+    stop: Callable[[], pb.Task] | None = None
+    """Creates the STOP task, if it says more than the outcome."""
+    declared: tuple[Layout, UnsentTensors] | None = None
+    """The model as an accepted learner has described it, before it was decided whether tied tensors are sent once."""
+    _streams: dict[str, TaskStream] = field(default_factory=dict)
+    _evaluators: set[str] = field(default_factory=set)
+    """Those with a stream."""
+    _is_layout_offered: bool = False
+    _is_model_chosen: bool = False
+    """Whether a learner's model is becoming version 0, so that it is too late to agree on a layout."""
+
+    # ---- coming
+
+    def join(self, request: pb.JoinRequest) -> Learner:
+        """Raises JoinRefusedError."""
+        if request.only_to_leave:
+            return self._lease_for(request)
+        missing = self.committed.transport.unsupported_by(request)
+        if missing is not None:
+            self.registry.refuse(
+                request.group,
+                request.ordinal,
+                f"this federation sends models with {missing}, which this learner's release does not support: use a "
+                "learner image of the controller's release, or change spec.transport",
+            )
+        if request.framework == AGGREGATOR and self.no_aggregators is not None:
+            self.registry.refuse(request.group, request.ordinal, self.no_aggregators)
+        evaluates_only = request.group in self.registry.evaluators
+        needs = [
+            need
+            for need in (*self.needs, *_needs_of(self.committed.unsent))
+            if not (need.capability.of_class and evaluates_only)
+        ]
+        message = refusal(needs, request.capabilities, "learner") or key_refusal(request, self.committed, self.registry)
+        if message:
+            self.registry.refuse(request.group, request.ordinal, message)
+        learner = self._lease_for(request)
+        adopt_key(request, self.committed)
+        learner.partial_models = PARTIAL_MODELS.number in request.capabilities
+        learner.attachments = ATTACHMENTS.number in request.capabilities
+        learner.column_sums = COLUMN_SUMS.number in request.capabilities
+        learner.rows_of_persons = ROWS_OF_PERSONS.number in request.capabilities
+        # An aggregator does not announce the releases of its learners.
+        learner.pooled_curves = POOLED_CURVES.number in request.capabilities and request.framework != AGGREGATOR
+        learner.stable_split = STABLE_SPLIT.number in request.capabilities
+        self.log.info("joined", extra={"learner": learner.id, "framework": learner.framework})
+        return learner
+
+    def _lease_for(self, request: pb.JoinRequest) -> Learner:
+        learner = self.registry.join(request.group, request.ordinal, request.framework[:63], self.clock())
+        learner.wants_model = request.wants_model
+        self._end_stream(learner, StreamRefusedError(f"another process has joined as {learner.id}"))
+        self._note_activity(learner)
+        return learner
+
+    def open_stream(
+        self,
+        learner: Learner,
+        ready: pb.Ready,
+        layout: Layout,
+        unsent: UnsentTensors = ALL_SENT,
+        names: InputNames = NO_NAMES,
+        outbox: asyncio.Queue[pb.Task | Exception] | None = None,
+    ) -> TaskStream:
+        """The learner is ready for tasks. Raises StreamRefusedError if its model does not match the federation's."""
+        learner.layout, learner.unsent, learner.input_names = layout, unsent, names
+        if message := self._mismatch(learner):
+            learner.departure = LearnerState.REFUSED
+            self._mark_lost(learner, message)
+            raise StreamRefusedError(message)
+        if self.committed.layout is None and not self._is_model_chosen:
+            self._agree_on_layout(learner)
+        if self.committed.layout is not None:
+            self._note_declared(learner)
+            if self._add_input_names(learner):
+                self._refuse_mismatched(other for other in self.registry.present() if other.evaluator)
+            # Share one object, because thousands of equal layouts would use more memory than the connections.
+            if not learner.own_names:
+                learner.layout, learner.unsent = self.committed.layout, self.committed.unsent
+        learner.train_examples, learner.test_examples = ready.train_examples, ready.test_examples
+        learner.ready = learner.has_been_ready = True
+        learner.message, learner.unresponsive = "", False
+        self._end_stream(learner, LeaseEndedError("another task stream was opened with this lease"))
+        stream = self._streams[learner.id] = TaskStream(learner, outbox or asyncio.Queue())
+        if learner.evaluator:
+            self._evaluators.add(learner.id)
+        self.log.info(
+            "ready",
+            extra={"learner": learner.id, "train": ready.train_examples, "test": ready.test_examples},
+        )
+        if self.committed.outcome is not None:
+            stream.outbox.put_nowait(self.stop() if self.stop else stop_message(self.committed.outcome))
+        else:
+            self.handle(_is_ready(learner, ready.running_task, ready.held_tasks))
+        return stream
+
+    def _agree_on_layout(self, arriving: Learner) -> None:
+        """Learners of release 0.3 cannot change their layout, so those that can are refused, and return with that one.
+        Raises StreamRefusedError if `arriving` is one of them."""
+        self._is_layout_offered |= arriving.offers_earlier_layout
+        if not self._is_layout_offered:  # Comparing thousands of learners with each other would take long.
+            return
+        others = [each for each in self.registry.present() if each.ready and each is not arriving]
+        pairs = [(arriving, each) if arriving.offers_earlier_layout else (each, arriving) for each in others]
+        for later, earlier in pairs:
+            if later.offers_earlier_layout and not earlier.offers_earlier_layout and _is_same_model(later, earlier):
+                refused = StreamRefusedError(f"{_OTHER_LAYOUT}another learner declares that of release 0.3")
+                self._end_stream(later, refused)
+                self._end_lease(later, "", "Lost")
+                if later is arriving:
+                    raise refused
+
+    # ---- being there
+
+    def heartbeat(self, learner: Learner, beat: pb.Heartbeat, age: float = 0.0) -> None:
+        """A learner reports its activity of `age` seconds ago. If its code does not respond, it counts as lost until it
+        does."""
+        if self.hides_activity and not learner.evaluator:
+            return
+        learner.activity = _ACTIVITIES.get(beat.activity, "Idle")
+        learner.progress = min(1.0, max(0.0, beat.progress))
+        before, learner.unresponsive = learner.unresponsive, self._is_unresponsive(learner, beat)
+        if learner.unresponsive:
+            learner.activity, learner.progress = "Unresponsive", 0.0
+        if learner.unresponsive and not before:
+            learner.message = (
+                "its code is still running a cancelled task, see its log; it gets no tasks until that ends"
+            )
+            self.log.warning("unresponsive: %s", learner.message, extra={"learner": learner.id})
+            self.handle(_is_lost(learner))
+        elif before and not learner.unresponsive:
+            learner.message = ""
+            self.log.info("responds again", extra={"learner": learner.id})
+            self.handle(_is_ready(learner, beat.task_id if beat.activity in _WORK else ""))
+        self._note_activity(learner, age)
+
+    def _note_activity(self, learner: Learner, age: float = 0.0) -> None:
+        if not self.hides_activity:  # the times of evaluators, too, would show how long rounds take
+            self.activities.note(learner.id, learner.activity, self.clock() - age)
+
+    def _is_unresponsive(self, learner: Learner, beat: pb.Heartbeat) -> bool:
+        """Learners of release 0.1.0 do not report this. For them, it is assumed if a task does not start after its
+        download is complete."""
+        if beat.activity != pb.ACTIVITY_DOWNLOADING or beat.progress < 1:
+            learner.downloaded_at = None
+            return beat.activity == pb.ACTIVITY_UNRESPONSIVE
+        now = self.clock()
+        learner.downloaded_at = now if learner.downloaded_at is None else learner.downloaded_at
+        return now - learner.downloaded_at > self.registry.lease_seconds
+
+    def connected(self, *, evaluators: bool) -> int:
+        """Number of evaluators, or of learners that train, that have a stream."""
+        return len(self._evaluators) if evaluators else len(self._streams) - len(self._evaluators)
+
+    def is_connected(self, learner: Learner) -> bool:
+        return learner.id in self._streams
+
+    def has_stream(self, name: str) -> bool:
+        return name in self._streams
+
+    def send(self, learner: str, task: pb.Task) -> None:
+        """Nothing is sent to a learner without a stream. It receives its task when it opens one."""
+        stream = self._streams.get(learner)
+        if stream is not None:
+            task.counted = self.committed.counted.get(learner, "")
+            stream.outbox.put_nowait(task)
+
+    def send_all(self, task: pb.Task) -> None:
+        for stream in self._streams.values():
+            stream.outbox.put_nowait(task)
+
+    # ---- going
+
+    def close_stream(self, stream: TaskStream) -> None:
+        """The connection was lost. The learner can return until its lease ends."""
+        if self._streams.get(stream.learner.id) is stream:
+            self._remove_stream(stream.learner)
+            self.log.info("connection closed", extra={"learner": stream.learner.id})
+
+    def leave(self, learner: Learner, error: str, reason: int = pb.LEAVE_REASON_UNSPECIFIED) -> None:
+        """The learner leaves, because it was stopped or cannot take part."""
+        if error:
+            learner.departure = LearnerState.REFUSED if error.startswith(POLICY_REFUSAL) else LearnerState.FAILED
+            self.log.error("learner failed: %s", error, extra={"learner": learner.id})
+            self._mark_lost(learner, error)
+        else:
+            learner.departure = _DEPARTURES.get(reason, LearnerState.LEFT)
+            if reason:
+                learner.delivers()  # An earlier error is not why it is away.
+            self.log.info(learner.departure.lower(), extra={"learner": learner.id})
+            self._end_lease(learner, "", "Left")
+
+    def end_expired(self) -> None:
+        for learner in self.registry.expired(self.clock()):
+            self._mark_lost(learner, f"no message for more than {self.registry.patience(learner):g} s")
+
+    def renew_outdated(self) -> None:
+        """Learners whose parameters have changed must join again, and start over with the new ones."""
+        for learner in self.registry.outdated():
+            self._end_lease(learner, "its parameters have changed", "Lost")
+
+    def require_capabilities(self, needs: Sequence[Need]) -> None:
+        """The capabilities that learners must have from now on. If there are new ones, all learners must join again,
+        and those without them are refused."""
+        more = {need.capability for need in needs} - {need.capability for need in self.needs}
+        self.needs = needs
+        if more:
+            self.renew_all("the features that learners must support have changed")
+
+    def renew_all(self, why: str) -> None:
+        """All learners must join again."""
+        for learner in self.registry.present():
+            self._end_lease(learner, why, "Lost")
+
+    def drop(self, learner: Learner, lease: str) -> None:
+        """The connection of a learner that is not ready was lost. It joins again when it returns."""
+        if learner.lease == lease:
+            self._end_lease(learner, "", "Lost")
+
+    def end_revoked(self, revoked: Collection[str]) -> None:
+        """End the leases of revoked learners. They cannot join again."""
+        for learner in [self.registry.learners[name] for name in revoked if name in self.registry.learners]:
+            if learner.lease:
+                self._end_stream(learner, StreamRefusedError(f"{learner.id} is listed in spec.security.revoked"))
+                self._mark_lost(learner, "listed in spec.security.revoked")
+
+    def end_removed(self) -> None:
+        """End the leases of learners whose group was removed, or has become too small for them."""
+        for learner in self.registry.removed():
+            words = f"{learner.id} is no longer a member of the federation"
+            self._end_stream(learner, StreamRefusedError(words))
+            self._mark_lost(learner, words)
+
+    def take_input_names(self, learner: str) -> None:
+        """Version 0 is made from this learner's model, so its input names become the federation's."""
+        self._is_model_chosen = True
+        if learner in self.registry.learners:
+            self.committed.input_names = self.registry.learners[learner].input_names
+
+    def refuse_other_models(self) -> None:
+        """The federation now has a model. Learners with another layout or other input names are refused."""
+        self._refuse_mismatched(
+            sorted(self.registry.present(), key=lambda learner: (learner.evaluator, learner.group, learner.ordinal))
+        )
+
+    def _refuse_mismatched(self, learners: Iterable[Learner]) -> None:
+        for learner in learners:
+            if message := self._mismatch(learner):
+                learner.departure = LearnerState.REFUSED
+                self._end_stream(learner, StreamRefusedError(message))
+                self._mark_lost(learner, message)
+            else:
+                self._note_declared(learner)
+                self._add_input_names(learner)
+
+    def _add_input_names(self, learner: Learner) -> bool:
+        """Version 0 may come from a learner or a file without names. The first accepted learner that trains and has a
+        kind of names then sets it. Returns whether this one did."""
+        before = self.committed.input_names
+        if not learner.evaluator:
+            self.committed.input_names = before.extended_by(learner.input_names)
+        if learner.input_names == self.committed.input_names:
+            learner.input_names = self.committed.input_names  # one object for all, as for layouts
+        return self.committed.input_names is not before
+
+    def _note_declared(self, learner: Learner) -> None:
+        if self.declared is None and learner.layout is not None:
+            self.declared = learner.layout, learner.unsent
+
+    def _mismatch(self, learner: Learner) -> str | None:
+        """How a learner's model differs from the federation's; None if it does not, or if one is not known yet."""
+        if self.committed.layout is None:
+            return None
+        # Names come first: a missing column also changes the layout, and its name says more than a shape.
+        if differences := self.committed.input_names.difference(learner.input_names):
+            return "this learner has other input names than the federation: " + "; ".join(differences)
+        return self._layout_mismatch(learner)
+
+    def _layout_mismatch(self, learner: Learner) -> str | None:
+        expected, unsent = self.committed.layout, self.committed.unsent
+        if expected is None or learner.layout is None:
+            return None
+        layout, beside = learner.unsent.agreed(learner.layout, without_ties=self.committed.without_ties)
+        learner.own_names = {}
+        if layout.digest == expected.digest and not (unsent or beside):
+            return None
+        names = counterparts(beside.names(layout), unsent.names(expected))
+        # The file of frozen tensors and the encryption of a swarm depend on the names.
+        if names and (unsent.frozen or self.committed.transport.scheme.facts.learners_merge):
+            own, wanted = min(names.items())
+            return f"this learner has tensor '{own}' for the federation's '{wanted}'; {_WRAPPERS_REMEDY}"
+        if names:
+            learner.own_names = {wanted: own for own, wanted in names.items()}
+            ties = {names.get(name, name): names.get(first, first) for name, first in beside.ties.items()}
+            layout, beside = renamed(layout, names), replace(beside, ties=ties)
+        differences = unsent.difference(beside) or expected.difference(layout)
+        if not differences:
+            return None
+        if learner.framework == "flower" and _only_flags_differ(expected, layout):
+            differences = [differences[0], _BUFFERS_REMEDY]
+        elif learner.framework in _USE_TORCH and _sizes(layout, beside) == _sizes(expected, unsent):
+            differences = [*differences, _EARLIER_REMEDY]
+        return _OTHER_LAYOUT + "; ".join(differences)
+
+    def ties_are_known(self, asked: str) -> bool:
+        """Whether tied tensors can be sent once. If tensors are frozen, all learners support this."""
+        return self.registry.learners[asked].unsent.frozen is not None or self.registry.all_support_partial_models
+
+    def _mark_lost(self, learner: Learner, why: str) -> None:
+        self.log.warning("lost: %s", why, extra={"learner": learner.id})
+        self._end_lease(learner, why, "Lost")
+
+    def _end_lease(self, learner: Learner, message: str, activity: str) -> None:
+        self.registry.end(learner, message, activity)
+        self._note_activity(learner)
+        self._end_stream(learner, LeaseEndedError(message))
+        self.handle(_is_lost(learner))
+
+    def _end_stream(self, learner: Learner, why: Exception) -> None:
+        if (stream := self._remove_stream(learner)) is not None:
+            stream.outbox.put_nowait(why)
+
+    def _remove_stream(self, learner: Learner) -> TaskStream | None:
+        self._evaluators.discard(learner.id)
+        return self._streams.pop(learner.id, None)
+
+
+def _only_flags_differ(one: Layout, other: Layout) -> bool:
+    """Whether the layouts have the same tensors, but not the same trainable ones."""
+    first, second = ([replace(tensor, trainable=True) for tensor in each.tensors] for each in (one, other))
+    return one != other and first == second
+
+
+def _is_same_model(one: Learner, other: Learner) -> bool:
+    """Whether they only disagree on which tensors are trainable or frozen."""
+    assert one.layout is not None
+    assert other.layout is not None
+    return one.layout != other.layout and _sizes(one.layout, one.unsent) == _sizes(other.layout, other.unsent)
+
+
+def _sizes(layout: Layout, unsent: UnsentTensors) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """The dtypes and shapes of a model's tensors, whether they are sent or frozen."""
+    tensors = (*layout.tensors, *(unsent.frozen.layout.tensors if unsent.frozen else ()))
+    return {each.name: (each.dtype, each.shape) for each in tensors if each.name not in unsent.ties}
+
+
+def _is_ready(learner: Learner, running: str, held: Iterable[str] = ()) -> m.Event:
+    if learner.evaluator:
+        return m.EvaluatorReady(learner.id, running)
+    return m.LearnerReady(learner.id, tuple(held), running, learner.train_examples)
+
+
+def _is_lost(learner: Learner) -> m.Event:
+    return m.EvaluatorLost(learner.id) if learner.evaluator else m.LearnerLost(learner.id)
+
+
+def _needs_of(unsent: UnsentTensors) -> Sequence[Need]:
+    """Capabilities that learners need for a model with these unsent tensors."""
+    if not unsent:
+        return ()
+    reason = "not all tensors of this federation's model travel"
+    return (Need(PARTIAL_MODELS, reason, "create another federation in which all of them do"),)

@@ -1,0 +1,1 @@
+"""Observes a federation, and reports on it in warnings and gauges."""

@@ -1,0 +1,41 @@
+"""Updates the Prometheus gauges about the state of a federation."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from metisfl_controller.conductor.learners.connections import Connections
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds.machine import Machine
+from metisfl_controller.rounds.values.evaluation import EvaluationReport
+from metisfl_controller.state.committed import CommittedState
+
+
+def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Connections, *, ended: bool) -> None:
+    """If the federation has `ended`, no learners are expected and none have work."""
+    registry, newest = connections.registry, machine.version or 0
+    metrics.round.set(machine.round.number if machine.round else newest)
+    metrics.round_deadline.set(machine.round.started_at + machine.plan.round_deadline if machine.round else 0)
+    metrics.model_version.set(newest)
+    metrics.learners("desired", 0 if ended else registry.desired)
+    metrics.learners("connected", connections.connected(evaluators=False))
+    metrics.learners("ready", 0 if ended else len(machine.ready))
+    metrics.learners("participating", machine.round.participants if machine.round else 0)
+    metrics.evaluators("desired", 0 if ended else registry.desired_evaluators)
+    metrics.evaluators("connected", connections.connected(evaluators=True))
+    working = sum(each.task is not None for each in machine.evaluators.present.values())
+    metrics.evaluators("working", 0 if ended else working)
+
+
+def update_model_metrics(metrics: ControllerMetrics, committed: CommittedState) -> None:
+    """Show the newest evaluated version, also after a restart, or after a late report about an earlier one."""
+    for source, (version, _) in committed.totals.items():
+        means = committed.metrics_of(source).get(version, {})
+        metrics.model_metrics({name: mean.value for name, mean in means.items()}, source)
+
+
+def update_learner_metrics(metrics: ControllerMetrics, reports: Mapping[str, EvaluationReport]) -> None:
+    for learner, report in reports.items():
+        if not report.only_for_means:
+            metrics.learner_metrics(learner, dict.fromkeys(report.undefined, math.nan) | report.own_metrics)

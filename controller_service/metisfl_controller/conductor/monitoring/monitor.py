@@ -1,0 +1,277 @@
+"""Adds the warnings of learners, rules and the state machine, and its own observations, to the federation's list."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+
+from metisfl.api.warnings import WarningReason
+from metisfl.metrics.calibration import AT_MOST
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import FederationSpec
+from metisfl.spec.protocol import ProtocolType
+from metisfl.spec.termination import MetricSource
+from metisfl.spec.training import TrainingSpec
+from metisfl.spec.transport import CodecName
+from metisfl.wire.layout import Layout
+from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl_controller.aggregation.registry import rule_classes
+from metisfl_controller.conductor.monitoring.final_version.review import FINAL_REASONS, FinalReview
+from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters, replaces_written_value
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.policies.termination.target import Target
+from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
+from metisfl_controller.rounds.values.tasks import Kind
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.registry import Registry
+
+MISSED_ROUNDS = 3
+"""Number of rounds after which a learner without a contribution is reported. With a quorum, a few are normal."""
+
+_MEMBER = r"[a-z0-9/-]{0,200}"
+_NOT_SHARED = "see this site's log; the text is only sent with --share-errors"
+_DEFAULT_MESSAGES: dict[str, str] = {
+    WarningReason.TASK_REPEATED: "its code crashed, and succeeded in a second attempt; the site's log has the error",
+    WarningReason.TABLE_NOT_COMPARED: "a site has restarted without a digest of its rows; if its table has changed, "
+    "the results are wrong, so create another federation",
+    WarningReason.LEARNER_STATE_LOST: "state that it keeps between rounds has started anew; the site's log names it",
+    WarningReason.VALUES_CLIPPED: "values of its update were clipped to privacy.secureAggregation.clippingRange",
+    WarningReason.COLUMN_CONSTANT: "a column has the same value in all of its rows; the site's log names it",
+    WarningReason.MODEL_UNCHANGED: "training did not change the model that it has merged; check the learning rate",
+}
+
+
+class Monitor:
+    """Observes a run, and has no effect on it."""
+
+    def __init__(self, spec: FederationSpec, registry: Registry, committed: CommittedState) -> None:
+        self._registry = registry
+        self._committed = committed
+        self._warnings = committed.warnings
+        self._unread_parameters = UnreadParameters(registry, committed.warnings)
+        self._asynchronous = spec.protocol.type is ProtocolType.ASYNCHRONOUS
+        self._is_group = spec.parent is not None
+        self._hides_participants = spec.noise.facts.secret_participants
+        self._loop = asyncio.get_running_loop()
+        self._lost: dict[str, str] = {}
+        """Why learners were lost, until a round is committed after their return."""
+        self.expects_contributions = True
+        """False if learners take part once and then leave, as in a simulation of a large population."""
+
+    def warn(self, warning: m.Warn) -> None:
+        if warning.message:
+            self._warnings.add(warning.reason, warning.message, learner=warning.learner, round=warning.round)
+        else:
+            self._warnings.withdraw(warning.reason, warning.learner)
+
+    def warn_of_rule(self, reason: WarningReason, message: str) -> None:
+        """A warning about the round that is being aggregated. Rules call it on the engine's thread."""
+        self._loop.call_soon_threadsafe(self.warn, m.Warn(reason, message, round=self._open_round))
+
+    def reported(self, learner: str, warnings: Sequence[pb.LearnerWarning], training: TrainingSpec) -> None:
+        """Warnings that a learner has sent. Malformed ones are ignored."""
+        for warning in warnings[:MAX_WARNINGS_PER_LEARNER]:
+            if not (re.fullmatch(WARNING_REASON, warning.reason) and re.fullmatch(_MEMBER, warning.member)):
+                continue
+            subject = f"{learner}/{warning.member}" if warning.member else learner
+            number = warning.round
+            if self._hides_participants and number:
+                subject, number = "", 0
+            message = warning.message or _DEFAULT_MESSAGES.get(warning.reason, _NOT_SHARED)
+            if warning.withdrawn:
+                self._withdraw(learner, warning, subject)
+            elif warning.member:
+                self._warnings.add(warning.reason, message, learner=subject, round=number, rounds=warning.rounds)
+            elif warning.reason == WarningReason.PARAMETER_NOT_READ:
+                held = m.Warn(WarningReason.PARAMETER_NOT_READ, message, subject, number)
+                self._unread_parameters.report(learner, warning.settings, held)
+            elif warning.reason != WarningReason.APP_SETTINGS_USED or replaces_written_value(
+                training, warning.settings
+            ):
+                self._warnings.add(warning.reason, message, learner=subject, round=number)
+
+    def _withdraw(self, learner: str, warning: pb.LearnerWarning, subject: str) -> None:
+        if warning.member:
+            self._warnings.withdraw(warning.reason, subject)
+        elif warning.reason == WarningReason.PARAMETER_NOT_READ:
+            self._unread_parameters.forget(learner)
+            self._warnings.withdraw(warning.reason, subject)
+
+    def observe(self, event: m.Event) -> None:
+        """Called with every event of the state machine."""
+        match event:
+            case m.LearnerLost(name):
+                known = self._registry.learners.get(name)
+                if known is not None and known.activity != "Left":
+                    self._lost[name] = known.message
+                return
+            case m.Evaluated(name, number, report) | m.EvaluatorReported(name, number, report):
+                undefined = [metric for metric in report.undefined if metric not in report.sums]
+                self._left_out(name, number, report, undefined, "NaN or infinite")
+                return
+            case m.UpdateVerified(task, _, names) if names:
+                reason, number = WarningReason.TRAINING_METRIC_LEFT_OUT, task.base_version + 1
+                message = f"NaN or infinite in training, and not in the round's mean: {', '.join(names)}"
+            case m.UpdateRejected(task, message):
+                reason, number = WarningReason.UPDATE_REFUSED, task.base_version + 1
+            case m.TaskFailed(task, message) if task.kind is Kind.TRAIN:
+                reason, number = WarningReason.TASK_FAILED, task.base_version + 1
+            case m.TaskFailed(task, message) if task.kind is Kind.INITIALISE:
+                reason, number = WarningReason.TASK_FAILED, 0
+            case m.TaskFailed(task, message) if task.kind is Kind.EVALUATE:
+                reason, number = WarningReason.EVALUATION_FAILED, task.base_version
+            case _:
+                return
+        if self._hides_participants and task.kind is Kind.TRAIN:
+            self._warnings.add(reason, message)
+        else:
+            # The learner supplies the id of a failed task, which may name a version that does not exist.
+            self._warnings.add(reason, message, learner=task.learner, round=min(number, self._open_round))
+
+    @property
+    def _open_round(self) -> int:
+        latest = self._committed.latest
+        return latest.version + 1 if latest else 0
+
+    def _left_out(self, learner: str, version: int, report: EvaluationReport, names: list[str], why: str) -> None:
+        if not names or not report.examples:
+            return
+        examples = f"its {report.examples} held-out examples"
+        if report.only_for_means:
+            learner, examples = "", "the held-out examples of a site that does not share its own metrics"
+        message = f"the federation's {', '.join(names)} does not cover {examples}: the value there is {why}"
+        number = min(version, self._open_round)
+        self._warnings.add(WarningReason.METRIC_LEFT_OUT, message, learner=learner, round=number)
+
+    def versions_missed(self, spec: FederationSpec, missed: m.VersionsMissed) -> None:
+        """If there is one evaluator and nothing depends on its metrics, they only have a gap."""
+        users = (spec.evaluation.best, spec.termination.target_metric, spec.termination.plateau)
+        decide = any(each is not None and each.source is MetricSource.EVALUATORS for each in users)
+        if decide or self._registry.desired_evaluators > 1:
+            message = f"it was busy or not connected, and skipped versions up to {missed.last}; metrics, the best "
+            message += "version and termination do not use its examples for those"
+            self._warnings.add(WarningReason.VERSIONS_SKIPPED, message, learner=missed.evaluator, round=missed.last)
+
+    def after_initial_model(self, spec: FederationSpec, layout: Layout) -> None:
+        """Warns of tied tensors that are sent twice, unless every value is aggregated on its own."""
+        uses_norms = spec.aggregation.clip_norm or getattr(rule_classes()[spec.aggregation.rule], "compares", False)
+        tied = {name for learner in self._registry.present() for name in learner.unsent.ties}
+        twice = [tensor.name for tensor in layout.tensors if tensor.name in tied]
+        if twice and (uses_norms or spec.transport.codec is CodecName.TOPK):
+            self._warnings.add(
+                WarningReason.TIED_TENSORS_SENT_TWICE,
+                f"tied tensors such as '{twice[0]}' are sent twice, and count twice in norms and for TopK; to avoid "
+                "that, all learners and evaluators must be connected at the start, with a release after 0.1.0",
+            )
+
+    def after_round(self, commit: m.CommitRound) -> None:
+        for reason in FINAL_REASONS:
+            self._warnings.withdraw(reason, "")
+        for learner in commit.contributors:
+            if learner in self._committed.contributions:
+                self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, learner)
+        for learner in commit.lost:
+            history = self._committed.learners.get(learner)
+            # A group ends after its parent, which would never see what the group reports at its end.
+            if history is not None and (history.rounds >= MISSED_ROUNDS or self._is_group):
+                self._check_contribution(learner)
+        self._check_lost(commit)
+        self._unread_parameters.review(self._committed.contributions)
+
+    def _check_lost(self, commit: m.CommitRound) -> None:
+        """A learner that returns in time for its round has not changed the model."""
+        for name, why in list(self._lost.items()):
+            learner = self._registry.learners.get(name)
+            away = learner is not None and (learner.unresponsive or not learner.ready)
+            if not away:
+                del self._lost[name]
+            missed = (away or name in commit.lost) and name not in commit.contributors
+            if away and self._hides_participants:
+                self.warn(m.Warn(WarningReason.LEARNER_LOST, "training went on without a lost learner"))
+            elif missed and not self._hides_participants and name in self._committed.contributions:
+                message = f"training went on without it: {why or 'its connection was lost'}"
+                self.warn(m.Warn(WarningReason.LEARNER_LOST, message, name, commit.number))
+
+    def evaluated(self, known: m.RecordMetrics, target: Target | None) -> None:
+        self._check_coverage(known)
+        self._check_sums(known)
+        self._check_noise(known)
+        if known.version > 0 or not known.conclusive or target is None or target.source is not known.source:
+            return
+        if target.metric in known.means and target.met_by(known.means[target.metric].value):
+            self._warnings.add(
+                WarningReason.TARGET_REACHED_UNTRAINED,
+                f"version 0 has reached {target} before any training; check termination.targetMetric and the "
+                "held-out data",
+            )
+
+    def _check_coverage(self, known: m.RecordMetrics) -> None:
+        """Sites that withhold metrics, or do not share them, do not say which ones are undefined."""
+        names = {name for report in known.reports.values() for name in report.metrics} - {AT_MOST}
+        for learner, report in known.reports.items():
+            # An aggregator whose group has no held-out examples reports one example and no metrics.
+            if not names <= report.metrics.keys() and (report.metrics or report.examples > 1):
+                missing = sorted(names.difference(report.metrics, report.sums, report.undefined))
+                self._left_out(learner, known.version, report, missing, "undefined, withheld or not reported")
+
+    def _check_sums(self, known: m.RecordMetrics) -> None:
+        reason = WarningReason.POOLED_METRICS_INCOMPLETE
+        reports = {learner: report for learner, report in known.reports.items() if report.examples > 0}
+        pooled = {name for report in reports.values() for name in report.sums}
+        for learner, report in reports.items():
+            if missing := sorted(pooled - report.sums.keys()):
+                message = f"its examples are not in {', '.join(missing)}: it sent no sums for them"
+                self._warnings.add(reason, message, learner=learner, round=known.version)
+        if unequal := sorted(pooled - totals(reports.values()).keys()):
+            message = f"{', '.join(unequal)} cannot be computed: learners have different numbers of classes or outputs"
+            self._warnings.add(reason, message, round=known.version)
+
+    def _check_noise(self, known: m.RecordMetrics) -> None:
+        """A group's histogram is only a part of its parent's."""
+        if self._is_group or (counts := noisy_counts(totals(known.reports.values()))) is None:
+            return
+        if hidden := [f"{name} (± {each.error:.2g})" for name, each in counts.estimates().items() if not each.is_shown]:
+            message = f"too few rows for {' and '.join(hidden)}; hold out more rows, or evaluate fewer versions"
+            self._warnings.add(WarningReason.TOO_FEW_ROWS, message, round=known.version)
+
+    async def before_end(self, plan: Plan, final: int | None) -> None:
+        """`final`: the version with which the run ends. A group's versions are judged by its parent."""
+        self._unread_parameters.review(self._committed.contributions)
+        if final and not self._is_group:
+            review = FinalReview(plan, self._registry, self._committed)
+            await review.warn(final, knows_members=self.expects_contributions)
+        if self._committed.contributions:
+            # The entry for unlisted learners is added again if there still are any.
+            self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")
+            for learner in sorted(self._expected_learners()):
+                self._check_contribution(learner)
+
+    def _expected_learners(self) -> set[str]:
+        """Learners that were selected, or were kept out by a problem. Asynchronous rounds record no selection."""
+        registry = self._registry
+        joined = {
+            name for name, each in registry.learners.items() if self._asynchronous or each.message or each.failure
+        }
+        names = {*self._committed.learners, *joined, *(registry.refusals.keys() - registry.learners.keys())}
+        return {name for name in names if name.rpartition("-")[0] not in registry.evaluators}
+
+    def _check_contribution(self, learner: str) -> None:
+        if self.expects_contributions and learner not in self._committed.contributions:
+            history = self._committed.learners.get(learner)
+            self._warnings.add(
+                WarningReason.NEVER_CONTRIBUTED,
+                f"no update of this learner is in the model: {self._cause(learner)}",
+                learner=learner,
+                round=history.last_round if history else 0,
+                rounds=history.rounds if history else 0,
+            )
+
+    def _cause(self, name: str) -> str:
+        for reason in (WarningReason.UPDATE_REFUSED, WarningReason.TASK_FAILED):
+            if warning := self._warnings.get(reason, name):
+                return warning.message
+        learner = self._registry.learners.get(name)
+        known = learner.failure or learner.message if learner else self._registry.refusals.get(name)
+        return known or "none arrived in time"

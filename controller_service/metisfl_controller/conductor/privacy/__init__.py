@@ -1,0 +1,1 @@
+"""Follows the differential privacy that a federation spends, and plans its shared noise."""

@@ -1,0 +1,235 @@
+"""Follows the privacy that a federation spends (`spec.privacy.differentialPrivacy`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import dataclass
+
+import numpy as np
+
+from metisfl.api import PrivacyDocument
+from metisfl.api.warnings import WarningReason
+from metisfl.differential_privacy.accountant import Divergences, as_divergences, epsilon_of
+from metisfl.differential_privacy.budget import Budget, BudgetSpentError
+from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
+from metisfl.federation.guarantee import guarantee_of
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import FederationSpec
+from metisfl.spec.transport import CodecName
+from metisfl_controller.conductor.background import Background
+from metisfl_controller.conductor.privacy.shared_noise import SharedSteps
+from metisfl_controller.conductor.privacy.spenders import Spenders
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.privacy import Spent
+
+
+@dataclass(frozen=True)
+class PlannedRound:
+    """A round with unit Learner. `after`: the budget when it has been charged."""
+
+    noise_multiplier: float
+    expected_participants: float
+    after: Budget
+
+
+class PrivacyAccount:
+    """Does nothing without differential privacy. With unit Example or Person, learners enforce their own budgets and
+    report what they spent. With unit Learner, the budget is enforced here."""
+
+    def __init__(
+        self,
+        spec: FederationSpec,
+        committed: CommittedState,
+        metrics: ControllerMetrics,
+        background: Background,
+    ) -> None:
+        self._spec = spec.differential_privacy
+        self.noise = spec.noise
+        self._guarantee = guarantee_of(spec)
+        self._holds_models = spec.transport.codec is CodecName.INT4
+        """Learners may then evaluate several models for one version, so all evaluations count from the first on."""
+        self._evaluated = set(committed.version_metrics)
+        """The versions that learners were asked to evaluate."""
+        self._committed = committed
+        self._metrics = metrics
+        self._background = background
+        self._spenders = Spenders(committed, background)
+        self._evaluated_before: dict[str, int] = {}
+        """For late learners: the newest version that had been evaluated when they joined."""
+        self._private_statistics = spec.table is not None and spec.table.is_private
+        self.shared = SharedSteps(spec, committed, background) if self.noise.facts.shared else None
+        self._planned: PlannedRound | None = None
+        self._saving = False
+        self.spent = committed.store.spent_before
+        self._show()
+
+    @property
+    def document(self) -> PrivacyDocument | None:
+        if self._guarantee is None:
+            return None
+        spent = {"epsilon": self._epsilon, "unknown": self._committed.unknown_privacy}
+        if self.shared is not None:
+            spent["epsilon_without_masks"] = max(self._epsilon, self.shared.epsilon_without_masks)
+        return self._guarantee.model_copy(update=spent)
+
+    @property
+    def _epsilon(self) -> float:
+        """A row is either trained on or held out, so the account that has spent more counts."""
+        assert self._spec is not None
+        held_out, delta = 0.0, float(self._spec.delta)
+        if versions := self._spec.private_evaluations:
+            with suppress(BudgetSpentError):
+                share = min(len(self._evaluated) / (1 if self._holds_models else versions), 1)
+                held_out = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, share), delta)
+        return max(self.spent.epsilon, held_out)
+
+    async def start(self, plan: PartitionPlan, *, is_group: bool) -> None:
+        """Warn of what the stored state does not say about the learners' rows. Raises StateError."""
+        committed = self._committed
+        if self.noise.facts.at_learners:
+            await self._spenders.start()
+        # The parent of a group continues in the same way, and reports it.
+        if committed.store.earlier_uids and not is_group and not committed.unknown_privacy:
+            if committed.latest is not None and committed.latest.version > 0 and not self.spent.divergences.any():
+                self.cannot_know("the versions before this federation were trained without differential privacy")
+            else:
+                self.cannot_know("learners may have spent more than the continued archive or claim records")
+        await self.divide(plan)
+
+    async def divide(self, plan: PartitionPlan) -> None:
+        """Record a partition plan, and warn if it moves rows that learners have trained on. Raises StateError."""
+        committed = self._committed
+        before = await committed.in_store(committed.store.partition_plan)
+        if before is not None and plan != before and before.moves(committed.learners, plan):
+            message = "learners have other partitions than in earlier rounds, so held-out rows may have been trained on"
+            committed.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
+            self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
+        await committed.save_warnings()
+        if plan != before:
+            await committed.in_store(lambda: committed.store.record_partition_plan(plan))
+
+    def cannot_know(self, why: str) -> None:
+        """More may have been spent than is reported. The list of warnings stores all reasons."""
+        if self._spec is not None and why not in (known := self._committed.unknown_privacy):
+            self._committed.warnings.add(WarningReason.EARLIER_PRIVACY_UNKNOWN, "; ".join(filter(None, [known, why])))
+            self._show()
+
+    async def charge_statistics(self) -> None:
+        """Learners are about to pay for private statistics, which they only report with their first update. Raises
+        BudgetSpentError and StateError."""
+        assert self._spec is not None
+        cost = statistics_cost(float(self._spec.epsilon), float(self._spec.delta))
+        self._set(self.spent.at_least(Spent(epsilon_of(cost, float(self._spec.delta)), cost)))
+        await self._committed.in_store(self._save)
+
+    def joined(self, learner: str, spec: FederationSpec) -> None:
+        """A learner that trains has joined. `spec`: the current one."""
+        if self.noise.facts.at_learners and self._spenders.joined(learner, spec):
+            self._evaluated_before[learner] = max(self._evaluated, default=-1)
+
+    def evaluates(self, version: int, learner: str) -> None:
+        """A learner is asked for the metrics of this version."""
+        if self._spec is None or not (most := self._spec.private_evaluations):
+            return
+        if version not in self._evaluated:
+            self._evaluated.add(version)
+            self._show()
+        # Each version counts once, and only a learner's own record keeps it from evaluating too many.
+        is_repeated = version <= self._evaluated_before.get(learner, -1)
+        if self._spenders[learner].is_late and (is_repeated or self._holds_models or len(self._evaluated) > most):
+            self.cannot_know("if a learner that joined late had another name before, its held-out rows have paid twice")
+
+    def warned(self, reasons: Collection[str]) -> None:
+        """A learner has sent warnings."""
+        if self._spec is not None and self._spec.private_evaluations and WarningReason.SPLIT_CHANGED in reasons:
+            self.cannot_know("rows have moved between training and evaluation, and may have paid for both")
+        if WarningReason.BUDGET_RECORD_LOST in reasons:
+            self.cannot_know("a learner has lost track of some of the budget that it has spent")
+        if WarningReason.DATASET_SHARED in reasons:
+            self.cannot_know("several learners use one data set, whose rows pay for each of them")
+        if WarningReason.EARLIER_PRIVACY_UNKNOWN in reasons:
+            self.cannot_know("the group behind an aggregator may have spent more than it reports")
+
+    def fill(self, task: pb.Task, learner: str, rounds: int, is_connected: Callable[[str], bool]) -> None:
+        """Add the plan to a TRAIN task. `rounds`: the number of the last planned one."""
+        if not self.noise.facts.at_learners:
+            return
+        self._spenders.trains(learner)
+        if not all(map(is_connected, self._spenders.earlier_names(learner))):
+            self.cannot_know(
+                "a learner that joined late may replace one that is gone, and has not reported its last training"
+            )
+        task.privacy.rounds = rounds
+        task.privacy.reported_epsilon = self._spenders[learner].epsilon
+        task.privacy.has_unreported = self._spenders.has_unreported(learner)
+        if (known := self._known_of(learner)).any():
+            task.privacy.divergences.extend(known)
+
+    def _known_of(self, learner: str) -> Divergences:
+        """The most that its rows can have cost, in case it has no record of its own."""
+        assert self._spec is not None
+        if self._spenders.may_have_spent(learner):
+            return self.spent.divergences
+        store, known = self._committed.store, as_divergences()
+        if store.earlier_uids:
+            # It may have taken part in the earlier federation under another name.
+            known = store.spent_before.divergences
+        if self._private_statistics:
+            with suppress(BudgetSpentError):
+                known = np.maximum(known, statistics_cost(float(self._spec.epsilon), float(self._spec.delta)))
+        return known
+
+    def reported(self, learner: str, report: pb.TrainingReport) -> None:
+        """A whole update has arrived, whether or not it counts. The store writes in order, so the loss is on disk
+        before a version or a masked sum that contains the update."""
+        if not self.noise.facts.at_learners:
+            return
+        self._spenders.reported(learner, report.privacy.epsilon)
+        spent = Spent(report.privacy.epsilon, as_divergences(report.privacy.divergences), report.privacy.order or None)
+        if self.shared is not None:
+            self.shared.reported(spent)
+        if not self.spent.covers(spent):
+            self._set(self.spent.at_least(spent))
+            if not self._saving:
+                self._saving = True
+                self._background.start(self._committed.in_store(self._save))
+
+    def plan_round(self, plan: Plan, version: int) -> bool:
+        """Whether the budget allows a round from this version. With unit Learner, this decides on its noise."""
+        if self._spec is None or plan.sampling_rate is None:
+            return True
+        rate, population = plan.sampling_rate, sum((plan.group_sizes or {}).values())
+        budget = Budget(float(self._spec.epsilon), float(self._spec.delta), self.spent.divergences, self.spent.order)
+        try:
+            fixed = float(self._spec.noise_multiplier or 0)
+            noise = fixed or budget.noise_for(rate, 1, plan.max_rounds - version, plan.max_rounds)
+            self._planned = PlannedRound(noise, rate * population, budget.charged(rate, noise, 1))
+        except BudgetSpentError:
+            return False
+        return True
+
+    async def charge_round(self) -> PlannedRound:
+        """Returns the round that was planned last, when its cost is on disk. Raises StateError."""
+        planned, self._planned = self._planned, None
+        assert planned is not None
+        self._set(Spent(planned.after.spent_epsilon, planned.after.spent, planned.after.order))
+        await self._committed.in_store(self._save)
+        return planned
+
+    def _set(self, spent: Spent) -> None:
+        self.spent = spent
+        self._show()
+
+    def _show(self) -> None:
+        if self._spec is not None:
+            incomplete = bool(self._committed.unknown_privacy)
+            self._metrics.privacy(self._epsilon, float(self._spec.epsilon), incomplete=incomplete)
+
+    def _save(self) -> None:
+        # Reset first, so that a later change is either in this write or in another one.
+        self._saving = False
+        self._committed.store.privacy.write(self.spent)

@@ -1,0 +1,1 @@
+"""Rounds that an aggregator requests from its group's controller, and their results."""

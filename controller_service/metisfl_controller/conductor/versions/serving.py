@@ -1,0 +1,142 @@
+"""Encodes new versions for learners, and keeps the base of their updates."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+
+import numpy as np
+
+from metisfl.host.disks import disk_errors
+from metisfl.wire.codecs import Codec, CodecError, Encoding
+from metisfl.wire.layout import Buffer
+from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.kernels import conversions
+from metisfl_controller.aggregation.mapped import tiles
+from metisfl_controller.conductor.versions.held_models import Held, HeldModels
+from metisfl_controller.conductor.versions.served_versions import ServedVersions
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.records import DiskFailedError, StoredVersion
+from metisfl_controller.transfers.downloads import GlobalModel
+
+_COMPARED_BYTES = 1 << 20
+"""Models are compared in pieces of this size. The first piece usually differs."""
+
+
+@dataclass(frozen=True)
+class Encoded:
+    """A version that is not served yet: the model, and its encoded form."""
+
+    model: Buffer
+    travelling: GlobalModel
+    held: Held | None = None
+
+
+@dataclass(eq=False)
+class Serving:
+    """The newest version, in full precision and in encoded form.
+
+    Learners upload differences to the model as they have received it, which the codec may have rounded. The controller
+    adds them to the version itself. If it added them to the rounded model, the next download would round every change
+    of less than half a step away again, and fine-tuning consists of such changes.
+
+    `on_request`: learners only train on given models, and never on the versions that result from that.
+    """
+
+    engine: Engine
+    committed: CommittedState
+    on_request: bool = False
+    base: Buffer | None = field(default=None, init=False)
+    """The version that updates are added to. None if learners upload whole models and the rule does not need it."""
+    served: ServedVersions = field(init=False)
+    unrounded: ServedVersions = field(init=False)
+    """Versions in full precision, for final metrics. They are read on request."""
+
+    def __post_init__(self) -> None:
+        transport = self.committed.transport
+        held = HeldModels(self.committed.allocate, transport.packer) if transport.holds else None
+        self.served = ServedVersions(self._read_back, held)
+        self.unrounded = ServedVersions(self._read_unrounded)
+
+    async def encode(
+        self, version: int, model: Buffer, control: Buffer | None = None, *, given: bool = False
+    ) -> Encoded:
+        """Encode a version while it is being committed. `control`: the control variate to send with it. `given`: it
+        comes with a request. Raises CodecError if the codec cannot represent it."""
+        sections, transport = self.committed.download_of(version), self.committed.transport
+        encoding = sections.model
+        # The previous base is no longer needed, because its round has closed.
+        self.base = None
+        content = model
+        if not encoding.codec.lossless:
+            content = await self.engine.run(
+                lambda: conversions.encode(encoding, model, self.committed.allocate(encoding.nbytes))
+            )
+        # A mean of finite models is finite. A model plus a mean of updates may not be, and neither may its narrower
+        # form.
+        if transport.updates and (flaw := await self.engine.flaw(encoding, content)):
+            raise CodecError(_encoding_error(encoding, flaw))
+        contents = (content,) if control is None else (content, control)
+        travelling = GlobalModel(version, sections, contents, transport.packer, on_demand=transport.holds)
+        if self.served.held is None or (self.on_request and not given):
+            return Encoded(model, travelling)
+        return Encoded(model, travelling, await self.served.held.following(version, sections, *contents))
+
+    def begin(self, stored: StoredVersion, version: Encoded, *, keep_base: bool) -> None:
+        """Serve the version from now on. `keep_base`: keep the base even if learners upload whole models."""
+        if keep_base or self.committed.transport.updates:
+            self.base = version.model
+        self.committed.latest = stored
+        self.served.add(version.travelling)
+        if self.served.held is not None and version.held is not None:
+            self.served.held.add(version.held)
+
+    async def _read_back(self, version: int) -> GlobalModel | None:
+        """Encode a version from its file, with the same result as before. Raises StateError."""
+        with disk_errors(self.committed.store.directory, DiskFailedError):
+            model = await self.committed.read_mapped(version)
+            if model is None:
+                return None
+            sections, transport = self.committed.download_of(version), self.committed.transport
+            encoding, content = sections.model, model
+            if not encoding.codec.lossless:
+                content = await self.engine.run(
+                    lambda: conversions.encode(encoding, model, self.committed.allocate_mapped(encoding.nbytes))
+                )
+            contents = [content]
+            if sections.control is not None:
+                # Learners do not train from older versions, but only evaluate them, which needs no control variate.
+                contents.append(await asyncio.to_thread(self.committed.allocate_mapped, sections.control.nbytes))
+            return GlobalModel(version, sections, contents, transport.packer)
+
+    async def _read_unrounded(self, version: int) -> GlobalModel | None:
+        """A mapped file is preferred to the base, which a slow download would keep in memory. Raises StateError."""
+        latest = self.committed.latest
+        base = self.base if latest is not None and latest.version == version else None
+        with disk_errors(self.committed.store.directory, DiskFailedError):
+            stored = await self.committed.read_mapped(version)
+        model = base if stored is None else stored
+        if model is None:
+            return None
+        sections = self.committed.download_of(version).unrounded()
+        return GlobalModel(version, sections, [model], self.committed.transport.packer)
+
+    async def may_hide_change(self, model: Buffer) -> bool:
+        """Whether `model` differs from the newest version although the codec may round both to the same download.
+        Call it before `encode`, which frees that version."""
+        base = self.base
+        if base is None or self.committed.transport.codec.for_downloads.lossless:
+            return False
+        return await self.engine.run(lambda: _differ(model, base))
+
+
+def _differ(one: Buffer, other: Buffer) -> bool:
+    pieces = tiles(min(one.size, other.size), read=[one, other], tile=_COMPARED_BYTES)
+    return any(not np.array_equal(one[start:stop], other[start:stop]) for start, stop in pieces)
+
+
+def _encoding_error(encoding: Encoding, flaw: str) -> str:
+    hint = "the learners' weights may have diverged"
+    if encoding.codec is Codec.FLOAT16:
+        hint = "its largest value is 65504, so set spec.transport.codec to BFloat16 or Float32"
+    return f"the model cannot travel in {encoding.codec}: {flaw} there; {hint}"

@@ -1,0 +1,351 @@
+"""Creates model versions from verified uploads: executes the state machine's commands to begin, fold and commit.
+
+Each command runs as a task. Tasks take turns in the order in which they were created, and so does the engine. So all
+folds of a round come after its beginning and before its commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, MutableMapping, Set
+from dataclasses import dataclass, field, replace
+from typing import BinaryIO
+
+from metisfl.api.warnings import WarningReason
+from metisfl.logs import ContextLogger
+from metisfl.tables.preparation import change_of
+from metisfl.wire.codecs import CodecError, Encoding
+from metisfl.wire.layout import Buffer, Layout, LayoutError
+from metisfl.wire.model_files import preparation_in
+from metisfl.wire.tensor_files import read_header
+from metisfl.wire.unsent import UnsentTensors
+from metisfl_controller.aggregation.engine import Engine
+from metisfl_controller.aggregation.rule import Rule, Staged
+from metisfl_controller.clock import Clock
+from metisfl_controller.conductor.versions.fold_order import FoldOrder
+from metisfl_controller.conductor.versions.serving import Serving
+from metisfl_controller.conductor.versions.update_writer import UpdateWriter
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_controller.rounds import messages as m
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.rounds.values.training_report import TrainingReport
+from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.given_model import read_given_model
+from metisfl_controller.state.records import RoundRecord, StateError
+from metisfl_controller.transfers.admission import Use
+from metisfl_controller.transfers.downloads import GlobalModel
+from metisfl_controller.transfers.uploads import Upload, Uploads
+
+
+@dataclass(eq=False)
+class Versions:
+    """`accepted`: reports of accepted updates that are not in a committed version yet."""
+
+    engine: Engine
+    uploads: Uploads
+    accepted: MutableMapping[TaskId, TrainingReport]
+    committed: CommittedState
+    serving: Serving
+    metrics: ControllerMetrics
+    clock: Clock
+    log: ContextLogger
+    rule_of: Callable[[Encoding], Rule]
+    """Creates the rule once the encoding of uploads is known."""
+    order_of: Callable[[Rule], FoldOrder]
+    update_writer: UpdateWriter | None
+    """Set if updates are stored after they were folded."""
+    compile_for: Callable[[Layout], Awaitable[None]]
+    """Prepares the kernels for models with this layout."""
+    _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _rule: Rule | None = None
+    _order: FoldOrder | None = None
+    _round: int = 0
+    _federation_started_at: float = 0.0
+    _bytes_at_begin: tuple[int, int] = (0, 0)
+
+    async def adopt(self, task: TaskId) -> m.Committed | m.AggregationFailed:
+        """Commit an upload as version 0. Its layout becomes that of the federation."""
+        upload = self.uploads.of(task)
+        layout, model = upload.sections.model.layout, self.uploads.keep(upload)
+        try:
+            self.committed.take_layout(layout, upload.unsent)
+            await self._commit_initial(layout, model, upload.unsent, task.learner)
+        except (CodecError, LayoutError) as error:
+            return m.AggregationFailed(f"the initial model: {error}")
+        del self.accepted[task]
+        return m.Committed(0)
+
+    async def adopt_given(
+        self, file: BinaryIO, layout: Layout, unsent: UnsentTensors, ties: Mapping[str, str]
+    ) -> m.Committed | m.InitialModelUnusable:
+        """Commit a safetensors file as version 0, with the layout of a learner's model: see `read_given_model`."""
+        committed = self.committed
+        try:
+            committed.take_layout(layout, unsent)
+            frozen, allocate = committed.store.frozen, committed.allocate
+            model, unsent, skipped, names = await committed.in_store(
+                lambda: read_given_model(file, layout, unsent, ties, allocate, frozen)
+            )
+            if differences := names.difference(committed.input_names):
+                raise ValueError(f"the learners have other input names than the file: {'; '.join(differences)}")
+            committed.input_names = names.extended_by(committed.input_names)
+            stored = preparation_in(read_header(file).metadata or {})
+            if stored and committed.store.preparation and (change := change_of(stored, committed.store.preparation)):
+                committed.warnings.add(WarningReason.SCALING_CHANGED, f"spec.initialModel {change}")
+            if skipped:
+                committed.warnings.add(WarningReason.TENSORS_SKIPPED, f"skipped in spec.initialModel: {skipped}")
+            committed.take_layout(layout, unsent)
+            await self._commit_initial(layout, model, unsent, "")
+        except ValueError as error:  # also CodecError and LayoutError
+            return m.InitialModelUnusable(f"the initial model does not fit the learners' model: {error}")
+        return m.Committed(0)
+
+    async def _commit_initial(self, layout: Layout, model: Buffer, unsent: UnsentTensors, learner: str) -> None:
+        """Raises CodecError and LayoutError."""
+        await self.compile_for(layout)
+        rule = await self._make_rule()
+        version = await self.serving.encode(0, model, rule.control())
+        stored = await self.committed.commit_initial(layout, model, unsent)
+        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        self.log.info("initial model committed", extra={"learner": learner, "parameters": layout.parameters})
+
+    async def take(self, number: int, model: Buffer, keep: Set[int]) -> m.Committed | m.AggregationFailed:
+        """Commit a given model as the next version, in a round without learners. `keep`: as in `commit`."""
+        committed, rule, started_at = self.committed, self._rule, self.clock()
+        assert committed.layout is not None
+        assert rule is not None
+        layout, store = committed.layout, committed.store
+        # Updates that an abandoned round had accepted are not in any version.
+        self.accepted.clear()
+        try:
+            version = await self.serving.encode(number, model, rule.control(), given=True)
+        except CodecError as error:
+            return m.AggregationFailed(f"the given model: {error}")
+        stored = await committed.in_store(lambda: store.write_model(number, layout, model, committed.input_names))
+        record = RoundRecord(
+            number=number,
+            version=number,
+            started_at=started_at,
+            ended_at=self.clock(),
+            attempts=1,
+            train_seconds=0.0,
+            aggregate_seconds=0.0,
+            commit_seconds=0.0,
+            bytes_received=0,
+            bytes_sent=0,
+            contributed={},
+        )
+        await committed.commit_round(stored, record, None, keep)
+        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        return m.Committed(number)
+
+    async def resume(self) -> None:
+        """Serve the newest version that an earlier controller committed, if learners may still need it. Raises
+        StateError."""
+        stored = self.committed.latest
+        if stored is None or self.committed.outcome is not None:
+            return
+        rule, state = await self._make_rule(), await self.committed.read_rule_state()
+        try:
+            if state:
+                await self.engine.run(lambda: rule.restore(state))
+            version = await self.serving.encode(stored.version, await self.committed.read_latest(), rule.control())
+            await self.committed.restore_input_names()
+        except (OSError, ValueError) as error:
+            raise StateError(f"cannot continue from version {stored.version}: {error}") from error
+        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        self.log.info("resumed at model version %d", stored.version)
+
+    async def _make_rule(self) -> Rule:
+        assert self.committed.layout is not None
+        encoding = self.committed.transport.upload(self.committed.layout)
+        # In the engine's thread, because the rule's memory may be in files on a slow file system.
+        self._rule = rule = await self.engine.run(lambda: self.rule_of(encoding))
+        self._order = self.order_of(rule)
+        return rule
+
+    async def begin(self, number: int, started_at: float) -> None:
+        """`started_at`: when the first round of the federation began."""
+        assert self._rule is not None
+        self.abandon()
+        self._round, self._federation_started_at = number, started_at
+        self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
+        self.log.info("round begins", extra={"round": number})
+        async with self._turn:
+            beginning = self.engine.begin(self._rule, self.serving.base)
+        await self.committed.in_store(lambda: self.committed.store.record_start(started_at))
+        await beginning
+
+    async def fold(self, fold: m.Fold) -> None:
+        """Pass an upload to the rule and free its slot. It may have to wait for other uploads."""
+        assert self._order is not None
+        self._order.arrived(fold)
+        folds = []
+        async with self._turn:
+            while following := self._order.next():
+                folds.append(await self._queue(following))
+        if self._order.holds(fold):
+            self.uploads.of(fold.task).slot.set_use(Use.PARKED)
+        await asyncio.gather(*folds)
+
+    async def _queue(self, fold: m.Fold) -> asyncio.Future[None]:
+        """Pass an upload to the engine. The returned future is done when it has been added and its slot is free."""
+        upload = self.uploads.of(fold.task)
+        folded = self.engine.fold(await self._staged(fold))
+        folded.add_done_callback(lambda _: self._used(upload))
+        return folded
+
+    def _used(self, upload: Upload) -> None:
+        """The upload has been added to the sums."""
+        if self.update_writer is None:
+            self.uploads.drop(upload)
+        elif self.uploads.hand_over(upload):
+            self.update_writer.take(upload)
+
+    async def _staged(self, fold: m.Fold) -> Staged:
+        """An upload in the form that the rule expects, in memory that is not reused until it is dropped."""
+        slot = self.uploads.of(fold.task).slot
+        slot.set_use(Use.IN_USE)
+        await slot.settled()
+        report = self.accepted.get(fold.task) or TrainingReport()
+        return Staged(
+            slot.buffer,
+            fold.weight,
+            fold.task.learner,
+            fold.steps,
+            fold.scale,
+            self._round,
+            report.examples,
+            report.metrics,
+        )
+
+    def abandon(self) -> None:
+        """The current round will not be committed. Free the slots of uploads that were waiting for it."""
+        if self._order is not None:
+            for fold in self._order.reset():
+                self.uploads.drop(self.uploads.of(fold.task))
+
+    async def _finish(self) -> Buffer:
+        """The model that the round's uploads result in. Raises ValueError."""
+        assert self._order is not None
+        async with self._turn:
+            rest = self._order.rest()
+            finishing = self.engine.finish([await self._staged(fold) for fold in rest])
+        try:
+            return await finishing
+        finally:
+            for fold in rest:
+                self._used(self.uploads.of(fold.task))
+
+    async def in_turn(self, call: Callable[[], None]) -> None:
+        """Run `call` in the engine's thread, between the folds that were commanded before and after this."""
+        async with self._turn:
+            calling = self.engine.run(call, after_folds=True)
+        await calling
+
+    async def after_all_folds(self, read: Callable[[], Buffer]) -> Buffer:
+        """Fold the round's remaining uploads, and then call `read` in the engine's thread."""
+        assert self._order is not None
+        async with self._turn:
+            folds = [await self._queue(fold) for fold in self._order.rest()]
+            reading = self.engine.run(read, after_folds=True)
+        await asyncio.gather(*folds)
+        return await reading
+
+    async def commit(
+        self, command: m.CommitRound, keep: Set[int], closed_at: float
+    ) -> m.Committed | m.AggregationFailed:
+        """Create the model, and commit it as the newest version. `keep`: earlier versions whose files are still
+        needed. `closed_at`: when the round stopped waiting for learners."""
+        assert self.committed.layout is not None
+        assert self._rule is not None
+        layout, rule = self.committed.layout, self._rule
+        try:
+            model = await self._finish()
+        except ValueError as error:
+            return m.AggregationFailed(f"round {command.number}: {error}")
+        aggregated_at = self.clock()
+        may_hide_change = await self.serving.may_hide_change(model)
+        store = self.committed.store
+        writing = asyncio.ensure_future(
+            self.committed.in_store(
+                lambda: (
+                    store.write_model(command.number, layout, model, self.committed.input_names),
+                    store.write_rule_state(command.number, rule.state()),
+                )
+            )
+        )
+        try:
+            version = await self.serving.encode(command.number, model, rule.control())
+        except CodecError as error:
+            await writing
+            return m.AggregationFailed(f"round {command.number}: {error}")
+        if not may_hide_change:
+            await self._warn_if_unchanged(version.travelling)
+        stored, state = await writing
+        ended_at = self.clock()
+        sent, received = self._bytes_at_begin
+        record = RoundRecord(
+            number=command.number,
+            version=command.number,
+            started_at=command.started_at,
+            ended_at=ended_at,
+            attempts=command.attempts,
+            train_seconds=closed_at - command.started_at,
+            aggregate_seconds=aggregated_at - closed_at,
+            commit_seconds=ended_at - aggregated_at,
+            bytes_received=self.metrics.bytes_received - received,
+            bytes_sent=self.metrics.bytes_sent - sent,
+            contributed=self._contributed(command.tasks),
+            lost=command.lost,
+            tasks=tuple(map(str, command.tasks)),
+            merger=command.merger,
+        )
+        if command.secret:
+            record = replace(record, contributed={}, tasks=(), bytes_received=0, bytes_sent=0)
+        if self.metrics.secret_rounds:
+            # A round lasts as long as its slowest participant, so all times are the start of the federation.
+            start = self._federation_started_at
+            record = replace(record, started_at=start, ended_at=start)
+            record = replace(record, train_seconds=0.0, aggregate_seconds=0.0, commit_seconds=0.0)
+            stored = replace(stored, created_at=start)
+        await self.committed.commit_round(stored, record, state, keep)
+        for task in command.tasks:
+            self.metrics.update_staleness.observe(command.number - 1 - task.base_version)
+            del self.accepted[task]
+        self.serving.begin(stored, version, keep_base=rule.needs_base)
+        self._log_round(record)
+        return m.Committed(command.number)
+
+    async def _warn_if_unchanged(self, new: GlobalModel) -> None:
+        previous = self.serving.served.newest
+        if previous is not None and await new.has_weights_of(previous):
+            self.committed.warnings.add(
+                WarningReason.MODEL_UNCHANGED,
+                "training did not change the model; check the learning rate, and that train() returns the new weights",
+                round=new.version,
+            )
+
+    def _contributed(self, tasks: Iterable[TaskId]) -> dict[str, TrainingReport]:
+        """The training report of each learner, for one task or several."""
+        done: dict[str, TrainingReport] = {}
+        for task in tasks:
+            before, this = done.get(task.learner), self.accepted[task]
+            done[task.learner] = this if before is None else before.combined_with(this)
+        return done
+
+    def _log_round(self, record: RoundRecord) -> None:
+        seconds = record.ended_at - record.started_at
+        self.metrics.rounds_committed.inc()
+        self.metrics.round_seconds.observe(seconds)
+        self.metrics.aggregation_seconds.observe(self.engine.seconds)
+        self.metrics.commit_seconds.observe(record.commit_seconds)
+        self.log.info(
+            "round committed",
+            extra={
+                "round": record.number,
+                "seconds": round(seconds, 3),
+                "contributors": len(record.contributed),
+                "lost": len(record.lost),
+            },
+        )

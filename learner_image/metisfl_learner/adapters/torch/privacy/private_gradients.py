@@ -1,0 +1,160 @@
+"""The gradients of DP-SGD for a module: clipped for each example or person, added up, and with noise.
+
+Before its first task, a learner compares Opacus's gradients with those that it computes for a few examples, one at a
+time. If they differ, for example because the model mixes the examples of a batch, it trains one example at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+
+import torch
+from torch import Tensor, nn
+
+from metisfl.differential_privacy.randomness import DEVICE_BLOCK, gaussian
+from metisfl.host.extras import lacking
+from metisfl_learner.adapters.torch.batch_norm import normalises_batches
+from metisfl_learner.adapters.torch.generators import seeded
+from metisfl_learner.adapters.torch.privacy.clipping import add_clipped
+from metisfl_learner.adapters.torch.privacy.example_gradients import ExampleGradients, Gradients
+from metisfl_learner.adapters.torch.privacy.single_examples import SingleExamples, groups, joined
+from metisfl_learner.private_training import COMPARING_LOSS, PrivateTraining
+from metisfl_learner.warnings.pending_warnings import Warn
+
+_GRADIENT_BYTES = 256 << 20
+"""The gradients of a batch's examples are computed in parts of about this size."""
+
+_TRIED_EXAMPLES = 4
+_SEARCHED_EXAMPLES = 64
+"""Among so many, the trial looks for examples of the same shape."""
+
+
+class PrivateGradients:
+    """The model must be in the mode for training. Raises ValueError if it cannot be trained privately."""
+
+    def __init__(
+        self, gradients: ExampleGradients, examples: SingleExamples, part_size: int | None, warn: Warn
+    ) -> None:
+        """`part_size`: the most examples that the model gets at once."""
+        if missing := lacking("privacy", "opacus"):
+            raise ValueError(f"differential privacy {missing}")
+        _require_private_layers(gradients.model)
+        self._gradients = gradients
+        self._examples = examples
+        self._sizes = [parameter.numel() for parameter in gradients.parameters]
+        self._part_size = min(part_size or len(examples), max(1, _GRADIENT_BYTES // (4 * sum(self._sizes))))
+        with seeded(0, gradients.parameters), _constant_buffers(gradients.model):
+            alike = groups(examples.spread(_SEARCHED_EXAMPLES), _TRIED_EXAMPLES)
+            singles = next((group for _, group in alike if len(group) > 1), None) or [examples.alone(0)]
+            gradients.of_one(singles[0])  # in the mode for training, in which buffers may change
+            if len(singles) > 1 and gradients.needs_several(joined(singles), singles):
+                raise ValueError(COMPARING_LOSS)
+            # A single example cannot show whether the model keeps examples apart.
+            self._losses = gradients.batched_losses(joined(singles), singles) if len(singles) > 1 else None
+        if self._losses is None:
+            warn(
+                "ExamplesOneAtATime",
+                "Opacus does not give the gradients of single examples for this model, loss and collate function, so "
+                "the model gets one example at a time, which is slower",
+            )
+
+    @property
+    def is_batched(self) -> bool:
+        return self._losses is not None
+
+    @contextmanager
+    def training(self) -> Iterator[None]:
+        """The context for `noisy_mean`. Raises ValueError at its end if a buffer has changed."""
+        with _constant_buffers(self._gradients.model), self._gradients.hooks() if self.is_batched else nullcontext():
+            yield
+
+    def clipped_sums(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
+        """For each parameter: flat, in at least float32, and in multiples of the clipping norm."""
+        sums = [each[0] for each in self._zeros(1)]
+        parts: Iterator[Gradients]
+        if privacy.persons is None:
+            parts = (gradients for _, gradients in self._parts(indices))
+        else:
+            parts = self._of_persons(indices, privacy.sizes(len(indices)).tolist())
+        for gradients in parts:
+            add_clipped(sums, gradients, privacy.clip_norm)
+        return sums
+
+    def noisy_mean(self, indices: Sequence[int], privacy: PrivateTraining) -> list[Tensor]:
+        """The gradient of each parameter for one step on these examples."""
+        parameters, unit, sums = self._gradients.parameters, privacy.clip_norm, self.clipped_sums(indices, privacy)
+        noise = _noise(privacy, sum(self._sizes), sums[0].device).split(self._sizes)
+        for total, part in zip(sums, noise, strict=True):
+            # Once the noise has been added, rounding and underflow reveal nothing.
+            total.add_(part.to(total.dtype).to(total.device)).mul_(unit / privacy.expected_batch_size)
+        return [total.to(p.dtype).view(p.shape) for total, p in zip(sums, parameters, strict=True)]
+
+    def _of_persons(self, indices: Sequence[int], sizes: Sequence[int]) -> Iterator[Gradients]:
+        """The mean gradient of each person. `sizes`: how many of `indices` each has."""
+        end = 0
+        for first in range(0, len(sizes), self._part_size):
+            counts = torch.tensor(sizes[first : first + self._part_size])
+            start, end = end, end + int(counts.sum())
+            owners, totals = torch.arange(len(counts)).repeat_interleave(counts), self._zeros(len(counts))
+            for positions, gradients in self._parts(indices[start:end]):
+                # Not a product with a matrix of weights, in which one person's NaN would reach the others.
+                for total, each in zip(totals, gradients, strict=True):
+                    rows = each.reshape(len(each), -1).to(total.dtype)
+                    total.index_add_(0, owners[list(positions)].to(total.device), rows)
+            yield [total.div_(counts.to(total.device)[:, None]) for total in totals]
+
+    def _zeros(self, count: int) -> Gradients:
+        """Flat, and in at least float32."""
+        parameters = self._gradients.parameters
+        return [p.new_zeros(count, p.numel(), dtype=torch.promote_types(p.dtype, torch.float32)) for p in parameters]
+
+    def _parts(self, indices: Sequence[int]) -> Iterator[tuple[Sequence[int], Gradients]]:
+        """The gradients of some examples at a time, with their positions in `indices`."""
+        for batch, rows, positions in self._examples.parts(indices, self._part_size if self.is_batched else 1):
+            if self._losses is None or rows is None:
+                yield positions, self._gradients.of_one(batch)
+            else:
+                yield positions, self._gradients.of_batch(batch, rows, self._losses)
+
+
+def _noise(privacy: PrivateTraining, count: int, device: torch.device) -> Tensor:
+    """In float64 and in multiples of the clipping norm. It is computed on `device` if that has float64."""
+    if device.type == "cpu" or not _has_float64(device):
+        return torch.from_numpy(privacy.noise(count) / privacy.clip_norm)
+    noise = torch.empty(count, dtype=torch.float64, device=device)
+    for part, words in zip(noise.split(DEVICE_BLOCK), privacy.noise_words(count), strict=True):
+        part.copy_(gaussian(torch.from_numpy(words).to(device), torch))
+    return noise.mul_(privacy.noise_multiplier)
+
+
+def _has_float64(device: torch.device) -> bool:
+    try:
+        torch.zeros(1, dtype=torch.float64, device=device)
+    except (TypeError, RuntimeError):  # Apple's GPUs, for example
+        return False
+    return True
+
+
+def _require_private_layers(model: nn.Module) -> None:
+    if normalises_batches(model) or any(_lacks_statistics(module) for module in model.modules()):
+        raise ValueError(
+            "BatchNorm mixes the examples of a batch, which differential privacy does not allow: replace it by "
+            "GroupNorm or LayerNorm, or freeze it with eval()"
+        )
+    if any(getattr(module, "max_norm", None) for module in model.modules()):
+        raise ValueError("an Embedding with max_norm changes the rows that the examples use, without noise: remove it")
+
+
+def _lacks_statistics(module: nn.Module) -> bool:
+    """Such a layer normalises with its batch even if it is frozen."""
+    return isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is None
+
+
+@contextmanager
+def _constant_buffers(model: nn.Module) -> Iterator[None]:
+    before = {name: buffer.clone() for name, buffer in model.named_buffers()}
+    yield
+    for name, buffer in model.named_buffers():
+        if name in before and not torch.equal(buffer, before[name]):
+            raise ValueError(f"training changes the buffer '{name}', which has no noise: use a layer without it")

@@ -1,0 +1,1 @@
+"""A module's tensors: their names, which of them are sent, and how they are read and loaded."""

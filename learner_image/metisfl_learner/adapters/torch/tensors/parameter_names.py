@@ -1,0 +1,52 @@
+"""Which of a module's parameters are behind the names in its state.
+
+Names do not tell: wrappers and scripts change those of `state_dict()`, but not those of `named_parameters()`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+
+import torch
+from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.tensors.shards import is_sharded, local
+
+
+def parameters_in_state(module: nn.Module) -> dict[str, nn.Parameter]:
+    """By their names in the state. A tied parameter is included under each of its names."""
+    named = dict(module.named_parameters(remove_duplicate=False))
+    known = {memory_of(parameter): parameter for parameter in named.values()}
+    found = {}
+    for name, value in module.state_dict(keep_vars=True).items():
+        # If the state has a copy, such as one on the CPU, only its name is left to go by.
+        parameter = value if isinstance(value, nn.Parameter) else known.get(memory_of(value), named.get(name))
+        if parameter is not None:
+            found[name] = parameter
+    return found
+
+
+def parameters_outside_state(module: nn.Module) -> dict[str, nn.Parameter]:
+    """Those that `state_dict()` leaves out, by their names in `named_parameters()`."""
+    inside = set(map(id, parameters_in_state(module).values()))
+    return {name: parameter for name, parameter in module.named_parameters() if id(parameter) not in inside}
+
+
+def tensors_outside(module: nn.Module, tensors: Iterable[Tensor]) -> list[Tensor]:
+    """Those of `tensors` that are neither parameters nor buffers of the module, each once."""
+    outside = {id(tensor): tensor for tensor in tensors}
+    if outside:
+        for own in (*module.parameters(), *module.buffers()):
+            outside.pop(id(own), None)
+    return list(outside.values())
+
+
+def memory_of(value: object) -> Hashable:
+    """Equal for a tensor and its detached form, and different for a copy."""
+    if is_sharded(value) and local(value).numel():
+        value = local(value)
+    if not isinstance(value, Tensor) or nn.parameter.is_lazy(value) or value.layout is not torch.strided:
+        return id(value)
+    if hasattr(value, "__tensor_flatten__") or not value.data_ptr():
+        return id(value)
+    return value.device, value.data_ptr(), value.dtype, value.shape, value.stride()

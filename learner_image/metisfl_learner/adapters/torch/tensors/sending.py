@@ -1,0 +1,134 @@
+"""Which of a module's tensors are sent in each round, and what becomes of the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Literal, TypeAlias
+
+import torch
+from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.tensors.parameter_names import parameters_in_state, parameters_outside_state
+from metisfl_learner.adapters.torch.tensors.quantized import scale_names, weight_of
+from metisfl_learner.adapters.torch.tensors.shards import is_sharded
+from metisfl_learner.adapters.torch.tensors.weights import accepts_own_names, not_trainable, tied_names
+from metisfl_learner.checks.training_checks import has_large_integers
+
+Send: TypeAlias = Literal["all", "trainable"] | Collection[str]
+"""`"trainable"`: parameters that need a gradient, and buffers, such as the statistics of BatchNorm. Or the names of the
+tensors to send, or patterns of them like `"encoder.*"`."""
+
+
+@dataclass(frozen=True)
+class TensorRoles:
+    """The names in a module's state, by what is done with them."""
+
+    sent: tuple[str, ...]
+    """In each round."""
+
+    frozen: tuple[str, ...]
+    """They never change, and are sent once."""
+
+    personal: tuple[str, ...]
+    """They are trained, and stay with the learner."""
+
+    ties: Mapping[str, str]
+    """Of those that are sent or frozen: from each second name of a tensor to its first."""
+
+    not_trainable: tuple[str, ...]
+    """Of those that are sent: buffers, and parameters that need no gradient."""
+
+
+def roles(module: nn.Module, send: Send, *, frozen_scales: bool = True, earlier_layout: bool = False) -> TensorRoles:
+    """The keywords are as in `LearnerContext`. Raises ValueError when `send` fits no tensor."""
+    state = module.state_dict(keep_vars=True)
+    names, ties = list(state), tied_names(module)
+    parameters = (
+        dict(module.named_parameters(remove_duplicate=False)) if earlier_layout else parameters_in_state(module)
+    )
+    constant = {name for name, parameter in parameters.items() if not parameter.requires_grad}
+    if send == "trainable" and not earlier_layout:
+        constant.update(name for name, value in state.items() if _is_rounded_by_mean(value))
+    if frozen_scales:
+        scales = scale_names(module, names)
+        constant.update(name for name in scales if not earlier_layout or weight_of(name) in parameters)
+    # A tensor with two names is sent if one of them is.
+    chosen = {ties.get(name, name) for name in _chosen(names, constant, send)}
+    sent = [name for name in names if ties.get(name, name) in chosen]
+    rest = [name for name in names if ties.get(name, name) not in chosen]
+    personal = [name for name in rest if name not in constant]
+    return TensorRoles(
+        sent=tuple(sent),
+        frozen=tuple(name for name in rest if name in constant),
+        personal=tuple(personal),
+        ties={name: first for name, first in ties.items() if name not in personal},
+        not_trainable=tuple(name for name in not_trainable(module, parameters) if ties.get(name, name) in chosen),
+    )
+
+
+def trains_in_earlier_release(module: nn.Module) -> bool:
+    """Release 0.3 refused sharded tensors, sent large integers to be averaged, and did not load renamed tensors."""
+    state = module.state_dict().values()
+    return not any(is_sharded(value) or _is_rounded_by_mean(value) for value in state) and accepts_own_names(module)
+
+
+def constant_tensors(module: nn.Module, found: TensorRoles) -> dict[str, Tensor]:
+    """Those that training must not change: frozen ones, and parameters outside of the state that need no gradient."""
+    if not found.frozen and all(parameter.requires_grad for parameter in module.parameters()):
+        return {}
+    state, parameters = module.state_dict(keep_vars=True), parameters_in_state(module)
+    scales = set(scale_names(module, found.frozen))
+    frozen = {name: parameters.get(name, state[name]) for name in found.frozen if name not in scales}
+    outside = {name: p for name, p in parameters_outside_state(module).items() if not p.requires_grad}
+    return outside | {name: tensor for name, tensor in frozen.items() if name not in found.ties}
+
+
+def warn_of_missing_parameters(module: nn.Module, warn: Callable[[str, str], object]) -> None:
+    if names := [name for name, parameter in parameters_outside_state(module).items() if parameter.requires_grad]:
+        warn(
+            "ParameterNotInState",
+            f"parameter '{names[0]}' needs a gradient, but was not found in the model's state_dict(), so it is not "
+            "federated as a parameter; change state_dict() only when you save the model, and choose tensors with send",
+        )
+
+
+def warn_of_other_values(name: str, warn: Callable[[str, str], object]) -> None:
+    """For a name that `weights.load` has returned."""
+    warn(
+        "GlobalModelIgnored",
+        f"after load_state_dict(), '{name}' does not have the values of the global model, so training and metrics are "
+        "those of another model; check the model's code for loading, and keep tensors at the site with send",
+    )
+
+
+def _is_rounded_by_mean(value: object) -> bool:
+    return (
+        isinstance(value, Tensor)
+        and value.dtype == torch.int64
+        and not is_sharded(value)
+        and has_large_integers(value.cpu().numpy())
+    )
+
+
+def _chosen(names: list[str], constant: set[str], send: Send) -> list[str]:
+    if send == "all":
+        return names
+    if send == "trainable":
+        chosen = [name for name in names if name not in constant]
+        if not chosen:
+            raise ValueError("send is 'trainable', and no parameter of the model needs a gradient")
+        return chosen
+    if isinstance(send, str):
+        raise ValueError(f"send is '{send}'; it must be 'all', 'trainable' or a list of names")
+    if not send:
+        raise ValueError("send names no tensor")
+    for wanted in send:
+        if not any(_fits(name, wanted) for name in names):
+            raise ValueError(f"send has '{wanted}', which fits no tensor of the model; the first is '{names[0]}'")
+    return [name for name in names if any(_fits(name, wanted) for wanted in send)]
+
+
+def _fits(name: str, wanted: str) -> bool:
+    return name == wanted or fnmatchcase(name, wanted)

@@ -1,0 +1,158 @@
+"""A module's state as arrays, and back."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Mapping
+from types import SimpleNamespace
+from typing import Any
+
+import ml_dtypes
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from metisfl_learner.adapters.torch.tensors.buffers import is_expanded, unexpanded
+from metisfl_learner.adapters.torch.tensors.parameter_names import memory_of
+from metisfl_learner.adapters.torch.tensors.quantized import load_scales, scale_names
+from metisfl_learner.learner import Weights
+
+
+def weights_of(module: nn.Module, names: Iterable[str]) -> Weights:
+    """Copies of these tensors of the module's state. Raises TypeError for what is not a tensor, or of a type that NumPy
+    does not have."""
+    return {name: array.copy() for name, array in views_of(module, names).items()}
+
+
+def views_of(module: nn.Module, names: Iterable[str]) -> Weights:
+    """The same in the module's own memory, unless that is on a GPU."""
+    state = module.state_dict()
+    return {name: array_of(name, state[name]) for name in names}
+
+
+def load(module: nn.Module, weights: Weights) -> list[str]:
+    """Copy arrays into the module, wherever that is. Tensors without an array stay as they are.
+
+    Returns the names of the tensors that the module's own code for loading has given other values. Raises ValueError if
+    the module does not accept a name of its own state, and the tensor cannot be found either.
+    """
+    only_copies = all(map(_only_copies, module.modules()))
+    prepare = _writable if only_copies else np.copy
+    tensors = {name: _tensor(prepare(np.asarray(array))) for name, array in weights.items()}
+    load_scales(module, {name: tensors.pop(name) for name in scale_names(module, tensors)})
+    for name, own in (expanded := _expanded_buffers(module, tensors)).items():
+        unexpanded(own).copy_(unexpanded(tensors[name], like=own))
+    others = {name: tensor for name, tensor in tensors.items() if name not in expanded}
+    unexpected = getattr(module.load_state_dict(others, strict=False), "unexpected_keys", ())
+    if only_copies and not unexpected and not expanded:
+        return []
+    given = {name: tensor_of(weights[name]) for name in tensors}
+    if not unexpected:
+        return _differing(module, given)
+    # state_dict() renames its keys, as in many LoRA scripts. Its tensors still share the memory of the module's.
+    with torch.no_grad():
+        for name, target in module.state_dict().items():
+            if name in given and isinstance(target, Tensor):
+                unexpanded(target).copy_(unexpanded(given[name], like=target))
+    if missed := _differing(module, given):
+        raise ValueError(
+            f"the global model cannot be loaded into '{missed[0]}': load_state_dict() does not accept this name, and "
+            "state_dict() returns a copy; change state_dict() only when you save the model"
+        )
+    return []
+
+
+def accepts_own_names(module: nn.Module) -> bool:
+    """Whether `load_state_dict()` knows all names of `state_dict()`. To find out, the module loads its own state."""
+    own = module.state_dict()
+    apart = {*scale_names(module, own), *_expanded_buffers(module, own)}
+    tensors = {name: value for name, value in own.items() if name not in apart}
+    return not getattr(module.load_state_dict(tensors, strict=False), "unexpected_keys", ())
+
+
+def tensor_of(array: Any) -> Tensor:
+    """In the array's memory, for code that only reads it."""
+    return _tensor(_writable(np.asarray(array)))
+
+
+def not_trainable(module: nn.Module, parameters: Mapping[str, nn.Parameter]) -> list[str]:
+    """Names of buffers, such as the running statistics of BatchNorm, and of parameters that need no gradient."""
+    return [name for name in module.state_dict() if name not in parameters or not parameters[name].requires_grad]
+
+
+def tied_names(module: nn.Module) -> dict[str, str]:
+    """Find tied weights, that is, tensors that appear under several names in `module.state_dict()`. Return a dictionary
+    that maps each additional name of such a tensor to its first name.
+
+    For example, if a language model's output layer shares its weights with the embedding, the result is {"head.weight":
+    "embedding.weight"}.
+    """
+    first: dict[int, str] = {}
+    tied = {}
+    for name, value in module.state_dict(keep_vars=True).items():
+        if isinstance(value, Tensor) and (earlier := first.setdefault(id(value), name)) != name:
+            tied[name] = earlier
+    return tied
+
+
+def _expanded_buffers(module: nn.Module, names: Container[str]) -> dict[str, Tensor]:
+    """Those with one of these names. `load_state_dict()` refuses them."""
+    buffers = module.named_buffers(remove_duplicate=False)
+    return {name: buffer for name, buffer in buffers if name in names and is_expanded(buffer)}
+
+
+def _differing(module: nn.Module, given: Mapping[str, Tensor]) -> list[str]:
+    """The names under which the module's state does not have these values."""
+    state = {name: value for name, value in module.state_dict().items() if name in given and isinstance(value, Tensor)}
+    # A lossy codec can give the names of a tied tensor different values, of which it can only have one.
+    arrived = {memory_of(value) for name, value in state.items() if _equal(value, given[name])}
+    return [name for name, value in state.items() if memory_of(value) not in arrived]
+
+
+def _equal(own: Tensor, given: Tensor) -> bool:
+    """Except for rounding, because the state may have wider copies of bfloat16 or float16 parameters."""
+    own, given = own.cpu(), given.to(own.dtype).reshape(own.shape)
+    if torch.equal(own, given):
+        return True
+    narrowed = (given.to(dtype).to(own.dtype) for dtype in (own.dtype, torch.float32, torch.bfloat16, torch.float16))
+    return own.is_floating_point() and any(torch.allclose(own, each, 0, 0, equal_nan=True) for each in narrowed)
+
+
+def _only_copies(module: nn.Module) -> bool:
+    """Whether it loads its state with PyTorch's own code. Other code might keep or change the tensors that it gets."""
+    methods = (getattr(module, name) for name in ("load_state_dict", "_load_from_state_dict", "set_extra_state"))
+    hooks = getattr(module, "_load_state_dict_pre_hooks", True) or getattr(module, "_load_state_dict_post_hooks", True)
+    return not hooks and all(getattr(method, "__module__", "").startswith("torch.nn.modules.") for method in methods)
+
+
+def _writable(array: Any) -> Any:
+    """The same memory, for code that only reads it. The arrays are read-only, which a tensor cannot be."""
+    if not array.flags.c_contiguous or not array.size:
+        return array.copy()
+    content = array.reshape(-1).view(np.uint8)
+    interface = {**content.__array_interface__, "data": (content.ctypes.data, False)}
+    return (
+        np.asarray(SimpleNamespace(__array_interface__=interface, owner=array)).view(array.dtype).reshape(array.shape)
+    )
+
+
+def _tensor(array: Any) -> Tensor:
+    if array.dtype == ml_dtypes.bfloat16:
+        return torch.from_numpy(array.view(np.int16)).view(torch.bfloat16)
+    return torch.from_numpy(array)
+
+
+def array_of(name: str, value: object) -> Any:
+    """A value of a module's state, in its own memory if that is on the CPU. Raises as `weights_of` does."""
+    if not isinstance(value, Tensor):
+        raise TypeError(
+            f"'{name}' in the module's state is of type {type(value).__name__}; only tensors can be averaged. It comes "
+            "from the module's get_extra_state(): keep what learners must share in a buffer (register_buffer), and the "
+            "rest out of the state"
+        )
+    if value.dtype == torch.bfloat16:
+        # torch hands no bfloat16 to NumPy, but its bits.
+        return value.detach().cpu().view(torch.int16).numpy().view(ml_dtypes.bfloat16)
+    try:
+        return value.detach().cpu().numpy()
+    except TypeError:
+        raise TypeError(f"tensor '{name}' is {value.dtype}, which NumPy does not have; keep it as float32") from None

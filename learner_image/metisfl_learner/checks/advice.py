@@ -1,0 +1,121 @@
+"""Adds advice on common mistakes to the exceptions of a learner's code.
+
+The advice is in the notes of an exception, so it ends the traceback in the learner's log. It is not part of the
+message that the controller may get, because it quotes the site's code and describes its data.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import traceback
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from metisfl.entrypoints import users_frames
+from metisfl.text import listed
+from metisfl_learner.compat.members import documented
+from metisfl_learner.learner import Learner
+
+_BATCH = "the batch: "
+_ADVICE = {
+    r"shapes cannot be multiplied|to have \d+ channels, but got|is incompatible with the layer|Invalid input shape|"
+    r"ScopeParamShapeError|requires contracting dimensions|mismatch in its core dimension|is expecting \d+ features": (
+        "a layer gets inputs of another width than it was built for. The first layer must match the features or "
+        "channels of the data, and each later layer the outputs of the one before it"
+    ),
+    r"Target -?\d+ is out of bounds|Class values must be smaller|label value of -?\d+ which is outside": (
+        "the model has no output for one of the labels. Give its last layer one output for each class, and number the "
+        "classes from 0"
+    ),
+    r"(?i)expected (scalar type|target dtype to be) Long": (
+        "class labels must be int64. Convert them with y.long() or y.astype('int64')"
+    ),
+    r"(?i)^RuntimeError(?=.*type)(?=.*double)(?=.*float)": (
+        "float64 and float32 are mixed. NumPy and pandas use float64 by default, and models use float32; convert the "
+        "data with x.float() or x.astype('float32')"
+    ),
+    r"before Module.__init__\(\) call": "call super().__init__() in the first line of your module's constructor",
+    r"^(IndentationError|TabError)": "indent all lines of a block by the same number of spaces, and use no tabs",
+}
+"""By the text of the frameworks' errors, which have no types or codes of their own."""
+
+
+@contextmanager
+def describing(batch: Any) -> Iterator[None]:
+    """Add the shapes and dtypes of `batch` to an exception that is raised in the block."""
+    try:
+        yield
+    except Exception as error:
+        if not _has_batch(error):
+            error.add_note(_BATCH + _shapes(batch))
+        raise
+
+
+def advise(error: BaseException, learner: Learner | None = None) -> None:
+    """Add the user's line, the shapes of the data and the likely remedy to an error, as far as they are known."""
+    remedy = _remedy(error)
+    if learner is not None and not _has_batch(error):
+        with suppress(Exception):  # The learner may be incomplete, and its own error matters more.
+            train, _ = documented(learner).example_sets()
+            if isinstance(train, tuple | Mapping):
+                error.add_note(f"the training examples: {_shapes(train)}")
+    if line := _raising_line(error) or (remedy and learner is not None and _constructor_line(learner)):
+        error.add_note(f"your code: {line}")
+    if remedy:
+        error.add_note(f"advice: {remedy}")
+
+
+def _remedy(error: BaseException) -> str:
+    if isinstance(error, AttributeError) and isinstance(error.obj, Learner):
+        base = next(each for each in type(error.obj).__mro__ if each.__module__.startswith("metisfl_learner."))
+        # If the user's own line lacks another attribute, that is more likely a typing error.
+        if error.name == "context" or not users_frames(traceback.extract_tb(error.__traceback__)[-1:]):
+            parameters = inspect.signature(base).parameters.values()
+            required = ", ".join(each.name for each in parameters if each.default is each.empty)
+            return (
+                f"the constructor of {type(error.obj).__name__} must call that of {base.__name__}: "
+                f"super().__init__({required}{'' if base is Learner else ', …'})"
+            )
+    text = f"{type(error).__name__}: {error}"
+    return next((advice for pattern, advice in _ADVICE.items() if re.search(pattern, text)), "")
+
+
+def _has_batch(error: BaseException) -> bool:
+    return any(note.startswith(_BATCH) for note in getattr(error, "__notes__", ()))
+
+
+def _shapes(data: Any) -> str:
+    if hasattr(data, "shape"):
+        dtype = str(getattr(data, "dtype", type(data).__name__)).removeprefix("torch.")
+        return f"{dtype} of shape {tuple(data.shape)}"
+    if isinstance(data, Mapping):
+        return listed(f"{name}: {_shapes(part)}" for name, part in data.items())
+    return listed(map(_shapes, data)) if isinstance(data, tuple | list) else type(data).__name__
+
+
+def _raising_line(error: BaseException) -> str:
+    if isinstance(error, SyntaxError) and error.filename:
+        return _quoted(error.filename, error.lineno, error.text)
+    frames = users_frames(traceback.extract_tb(error.__traceback__))
+    return _quoted(frames[-1].filename, frames[-1].lineno, frames[-1].line) if frames else ""
+
+
+def _constructor_line(learner: Learner) -> str:
+    """The line that passes model and data to the base class, or else the first line of the constructor.
+
+    If a model consists only of a framework's layers, no line of the user is in the traceback.
+    """
+    constructor = type(learner).__init__
+    try:
+        lines, first = inspect.getsourcelines(constructor)
+    except (OSError, TypeError):
+        return ""
+    index = next((index for index, line in enumerate(lines) if ".__init__(" in line), 0)
+    return _quoted(inspect.getfile(constructor), first + index, lines[index])
+
+
+def _quoted(file: str, number: int | None, text: str | None) -> str:
+    return f"{Path(file).name}, line {number}: {text.strip()}" if text else f"{Path(file).name}, line {number}"

@@ -1,0 +1,111 @@
+"""The rules that compare descriptions of examples. Counts and names of classes stay in the learner's log."""
+
+from __future__ import annotations
+
+import math
+
+import numpy as np
+
+from metisfl_learner.checks.example_sets.description import ExampleSet, LearnerExamples
+from metisfl_learner.checks.example_sets.fingerprints import Fingerprints
+from metisfl_learner.warnings.pending_warnings import Warn
+
+_TOLERATED_SHARE = 0.05
+"""Real data sets have a few duplicates and corrections, which hardly change a metric."""
+
+_MIN_DISTINCT = 4
+"""Sets with fewer different examples can be equal by chance."""
+
+
+def compare_train_and_test(examples: LearnerExamples, warn: Warn) -> None:
+    """Warn if a learner evaluates on its training examples, or with other labels."""
+    compare_classes(examples.train, examples.test, "the held-out examples", warn)
+    if count := shared_examples(examples.test, examples.train):
+        warn(
+            "HeldOutExamplesTrained",
+            "held-out examples are also training examples, so the metrics are too good; divide the data into two "
+            "separate sets",
+            private=f"{count} of {examples.test.count}",
+        )
+
+
+def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, warn: Warn) -> None:
+    """Warn if a learner may now hold out examples that it trained on before a restart.
+
+    It is enough that training has lost examples and evaluation has gained some. They need not be equal, because a
+    scaler that is fitted to the new training examples changes all values.
+    """
+    compare_classes(examples.train, earlier.train, "those before the restart", warn)
+    gained, lost = _only_in(examples.test, earlier.test), _only_in(earlier.train, examples.train)
+    if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
+        lost = max(lost, earlier.test.count + gained - examples.test.count)  # Replaced examples may have been swapped.
+    if min(gained, lost) > _TOLERATED_SHARE * examples.test.count:
+        warn(
+            "SplitChanged",
+            "the held-out examples have changed since the last start, so the model may have been trained on them, and "
+            "metrics can be too good; divide the data with a fixed seed, and start a new run",
+            private=f"up to {min(gained, lost)} of {examples.test.count}",
+        )
+
+
+def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: str, warn: Warn) -> None:
+    """Warn if two learners have the same examples. They may share held-out examples that neither trains on."""
+    remedy = "give each learner its own data, or divide it by context.partition with a fixed seed"
+    if shared_examples(examples.train, peer.train) or shared_examples(peer.train, examples.train):
+        warn(
+            "ExamplesRepeated",
+            f"this learner and {name} train on the same examples, which therefore count several times; {remedy}",
+        )
+    if shared_examples(examples.test, peer.train) or shared_examples(peer.test, examples.train):
+        warn(
+            "HeldOutExamplesTrained",
+            f"of this learner and {name}, one trains on examples that the other holds out, so the metrics are too "
+            f"good; {remedy}",
+        )
+
+
+def compare_classes(train: ExampleSet, other: ExampleSet, other_name: str, warn: Warn) -> None:
+    """Warn if a label means different classes in two sets. Classes that are missing at the end shift no label."""
+    for label, (own, theirs) in enumerate(zip(train.classes, other.classes, strict=False)):
+        if own != theirs:
+            warn(
+                "ClassesDiffer",
+                f"the training examples and {other_name} number their classes differently, so the metrics are wrong; "
+                "give all data sets the same list of classes, including those of which they have no example",
+                private=f"label {label} is '{own}' and '{theirs}'",
+            )
+            return
+
+
+def shared_examples(part: ExampleSet, whole: ExampleSet) -> int:
+    """How many examples of `part` are in `whole`; 0 if chance explains them.
+
+    Different patients can have equal rows, for example if all columns are categories. The share of a set's examples
+    that have a duplicate within it estimates how often that happens (the Good-Turing estimate). The observed share must
+    exceed it by three standard errors and the tolerance.
+    """
+    own, theirs = part.fingerprints, whole.fingerprints
+    count = int(np.isin(own, theirs).sum())
+    if not count:
+        return 0
+    if np.array_equal(own, theirs) and len(np.unique(own)) >= _MIN_DISTINCT:
+        return count
+    observed, by_chance = count / len(own), max(_duplicated_share(own), _duplicated_share(theirs))
+    middle = (observed + by_chance) / 2
+    # Duplicates come in pairs, which doubles the variance of their share.
+    error = math.sqrt(middle * (1 - middle) * (1 / len(own) + 2 / len(theirs)))
+    return count if observed > by_chance + 3 * error + _TOLERATED_SHARE else 0
+
+
+def _duplicated_share(fingerprints: Fingerprints) -> float:
+    _, counts = np.unique(fingerprints, return_counts=True)
+    return float(counts[counts > 1].sum() / len(fingerprints))
+
+
+def _only_in(one: ExampleSet, other: ExampleSet) -> int:
+    """How many examples of `one` are not in `other`, counting duplicates. Without fingerprints, a lower bound."""
+    if not (one.fingerprints.size and other.fingerprints.size):
+        return max(0, one.count - other.count)
+    _, kinds = np.unique(np.concatenate([one.fingerprints, other.fingerprints]), return_inverse=True)
+    signs = np.repeat([1, -1], [len(one.fingerprints), len(other.fingerprints)])
+    return int(np.bincount(kinds, signs).clip(min=0).sum())

@@ -1,0 +1,85 @@
+"""The number, classes and fingerprints of a learner's examples."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Self
+
+import numpy as np
+
+from metisfl.host.files import PRIVATE, replacing
+from metisfl_learner.checks.example_sets.fingerprints import Fingerprints, count_examples, fingerprints_of, is_torch
+
+TARGETS = ("labels", "label", "label_ids", "targets", "target")
+"""Names of the targets in batches that are dictionaries, as Hugging Face's data sets and others have them."""
+
+
+@dataclass(frozen=True, eq=False)
+class ExampleSet:
+    """The training examples or the held-out examples of one learner."""
+
+    count: int = 0
+    classes: tuple[str, ...] = ()
+    """Their names in the order of the labels; empty if they are not known."""
+    fingerprints: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
+    """One for each example; empty if the data allows none."""
+
+    @classmethod
+    def of(cls, data: Any, count: int) -> Self:
+        """Describe `data`, of which the learner uses `count` examples. `data` may be None, or already a description."""
+        if not count or data is None:
+            return cls(count)
+        if isinstance(data, cls):
+            return data
+        classes: tuple[str, ...] = ()
+        try:
+            of_keras = getattr(data, "class_names", None) or ()
+            classes = tuple(map(str, class_names(data) or of_keras))
+            # Otherwise, the learner uses an unknown part of the data, or the items are batches.
+            if count_examples(data) == count:
+                return cls(count, classes, fingerprints_of(data))
+        except Exception as error:  # noqa: BLE001 - data that only the user's own loop can read must keep working
+            logging.getLogger(__name__).debug("the examples have no fingerprints: %s", error)
+        return cls(count, classes)
+
+
+@dataclass(frozen=True)
+class LearnerExamples:
+    """All examples of one learner."""
+
+    train: ExampleSet = field(default_factory=ExampleSet)
+    test: ExampleSet = field(default_factory=ExampleSet)
+
+    def save(self, path: Path) -> None:
+        """Write a file that only its owner can read. Raises OSError."""
+        with replacing(path, PRIVATE) as file:
+            for each in (self.train, self.test):
+                np.save(file, each.count)
+                np.save(file, np.array(each.classes, str))
+                np.save(file, each.fingerprints)
+
+    @classmethod
+    def load(cls, path: Path) -> Self:
+        """Raises OSError, and ValueError or EOFError for a damaged file."""
+        sets = []
+        with path.open("rb") as file:
+            for _ in ("train", "test"):
+                count, classes, fingerprints = np.load(file), np.load(file), np.load(file)
+                sets.append(ExampleSet(int(count), tuple(classes.tolist()), fingerprints))
+        return cls(*sets)
+
+
+def class_names(dataset: Any) -> list[str]:
+    """The names of the classes in the order of their indices, where a data set of torchvision or Hugging Face has
+    them; otherwise empty."""
+    if is_torch(dataset, "Subset") or is_torch(dataset, "DataLoader"):
+        return class_names(dataset.dataset)
+    if isinstance(indices := getattr(dataset, "class_to_idx", None), Mapping):
+        return [str(name) for name in sorted(indices, key=indices.__getitem__)]
+    if isinstance(features := getattr(dataset, "features", None), Mapping):
+        label = next((features[name] for name in TARGETS if name in features), None)
+        return list(getattr(getattr(label, "feature", label), "names", ()))  # labels of tokens are a list
+    return []

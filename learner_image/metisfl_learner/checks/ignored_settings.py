@@ -1,0 +1,93 @@
+"""Warns of parameters and fields of `spec.training` that were given and have no effect on a learner."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from difflib import get_close_matches
+
+from metisfl_learner.context.parameters import Parameters
+from metisfl_learner.learner import LearnerContext, TrainingTask
+
+DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE = 32, 0.05
+"""Of `spec.training`. Kubernetes fills in defaults, so a value counts as given only if it differs from them."""
+
+_FIELDS = {"epochs": "epochs", "steps": "steps", "batch_size": "batchSize", "learning_rate": "learningRate"}
+"""The fields of `spec.training`, by the attributes of a TrainingTask."""
+
+
+def is_same(one: float, other: float) -> bool:
+    """Whether two settings are equal, except for rounding to float32."""
+    return math.isclose(one, other, rel_tol=1e-6)
+
+
+def given_settings(task: TrainingTask) -> list[str]:
+    """The attributes of the task that the federation has set, and that only the learner's training can apply."""
+    return [name for name in _FIELDS if _is_given(task, name)]
+
+
+def _is_given(task: TrainingTask, name: str) -> bool:
+    if name == "learning_rate":
+        is_used_anyway = task.correction is not None or (task.privacy is not None and task.privacy.is_shared)
+        return not is_used_anyway and not is_same(task.learning_rate, DEFAULT_LEARNING_RATE)
+    if task.privacy is not None:
+        return False  # The other settings have determined the samples.
+    if name == "batch_size":
+        return task.batch_size != DEFAULT_BATCH_SIZE
+    if name == "steps":
+        return task.steps not in (None, 1)  # `metisfl check` asks for one step, whatever the spec says.
+    return task.steps is None and task.epochs > 1
+
+
+def warn_if_given(
+    context: LearnerContext, task: TrainingTask, name: str, cause: str, own: Iterable[float] = ()
+) -> None:
+    """For a training that ignores the task's attribute `name`. `own`: the values that it uses, if they are known."""
+    if not _is_given(task, name) or any(is_same(value, getattr(task, name)) for value in own):
+        return
+    context.ignored_settings[name] = f"training.{_FIELDS[name]} has no effect, because {cause}"
+    context.warn("SettingIgnored", "; ".join(context.ignored_settings.values()))
+
+
+class ParameterCheck:
+    """Names the parameters that a learner has not read, once it has both trained and evaluated.
+
+    The controller shows those that nobody reads. An evaluator tells only the controller, and logs nothing, because it
+    also gets the parameters for training.
+    """
+
+    def __init__(self, context: LearnerContext, *, evaluates: bool) -> None:
+        self._context = context
+        self._awaits_training = not context.evaluator
+        self._awaits_evaluation = evaluates
+        self._named: list[str] = []
+
+    def after_training(self) -> None:
+        self._awaits_training = False
+        self._check()
+
+    def after_evaluation(self) -> None:
+        self._awaits_evaluation = False
+        self._check()
+
+    def _check(self) -> None:
+        parameters = self._context.parameters
+        if self._awaits_training or self._awaits_evaluation or not isinstance(parameters, Parameters):
+            return
+        unread = sorted(parameters.keys() - parameters.asked)
+        if unread == self._named:
+            return
+        self._named = unread
+        if not unread:
+            self._context.warnings.add("ParameterNotRead", "", withdrawn=True)
+            return
+        names = ", ".join(_with_suggestion(name, parameters) for name in unread)
+        message = f"the learner has not read these parameters, so they have no effect on it: {names}"
+        self._context.warnings.add("ParameterNotRead", message, settings=tuple(unread))
+        if not self._context.evaluator:
+            self._context.logger.warning("%s", message)
+
+
+def _with_suggestion(name: str, parameters: Parameters) -> str:
+    similar = get_close_matches(name, parameters.asked, n=1, cutoff=0.75)
+    return f"{name} (did you mean {similar[0]}?)" if similar else name

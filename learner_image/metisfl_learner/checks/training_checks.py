@@ -1,0 +1,129 @@
+"""Warns of a training that did not do what its task asked for, whatever the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import fields
+from typing import Any
+
+import numpy as np
+
+from metisfl_learner.checks.ignored_settings import given_settings, warn_if_given
+from metisfl_learner.checks.lost_steps import has_lost_steps
+from metisfl_learner.learner import Array, Learner, LearnerContext, TrainingTask, Weights
+
+_SAMPLE = 1024
+_EXACT_INTEGERS = 2**40
+"""Means are computed in float64. Integers below this keep their value in a mean of 4,000 updates."""
+_TERMS = {"proximal_mu": "FedProx's proximal penalty", "correction": "SCAFFOLD's correction"}
+"""By the attribute of a TrainingTask."""
+
+
+def check_steps(
+    learner: Learner, task: TrainingTask, received: Weights, trained: Weights, without_terms: Collection[str] = ()
+) -> None:
+    """For adapters, after training. `without_terms`: tensors to whose gradients the task's terms were never added."""
+    if large := next((name for name in trained if has_large_integers(trained[name])), None):
+        learner.context.warn(
+            "IntegersRounded",
+            f"'{large}' has integers of 2^40 or more, which a mean may change even if all learners send the same; "
+            "if it is constant, make it a frozen tensor, with PyTorch by send='trainable'",
+        )
+    if task.privacy is not None and task.privacy.is_shared:
+        return  # The controller takes the step.
+    fixed = set(learner.not_trainable)
+    trainable = [name for name in trained if name in received and name not in fixed]
+    changed = (name for name in trainable if _differ(received[name], trained[name]))
+    if trainable and next(changed, None) is None:
+        learner.context.warn(
+            "NoStepTaken",
+            "training changed no weight. With float16, steps are skipped until the loss scale fits, which may take the "
+            "first rounds. Otherwise, check the learning rate and its schedule, and that the optimizer takes steps",
+        )
+        return
+    # In later rounds, small steps are the normal end of a schedule or of a training that has converged.
+    if task.round == 1 and has_lost_steps(received, trained, trainable):
+        learner.context.warn(
+            "StepsRounded",
+            "the model's weights have 16 bits, and most steps of the first round were too small to change them. Unless "
+            "the learning rate is still warming up, load the trainable tensors in float32, for example with "
+            "from_pretrained(dtype=torch.float32), and use mixed precision for speed",
+        )
+    missed = (name for name in trainable if name in without_terms and _differ(received[name], trained[name]))
+    if (asked := _asked_terms(task)) and (tensor := next(missed, None)):
+        remedy = "take the steps with the optimizer of Keras's compile(), or with Lightning's self.optimizers()"
+        _warn_of_terms(learner.context, asked, f"it was never added to the gradients of '{tensor}'; {remedy}")
+
+
+def warn_of_unused_optimizer(context: LearnerContext) -> None:
+    """For a learner with shared noise whose own steps would differ from those of plain SGD."""
+    context.warn(
+        "OptimizerNotUsed",
+        "with differentialPrivacy.sharedNoise, a round is one step of plain SGD with training.learningRate on all "
+        "trainable tensors, without the learner's optimizer, schedule and gradient limit; for momentum or Adam, set "
+        "aggregation.serverOptimizer",
+    )
+
+
+def has_large_integers(array: Array) -> bool:
+    """Whether a mean of equal copies of the array might differ from it."""
+    if getattr(array, "dtype", None) != np.int64:
+        return False
+    return bool(np.max(array, initial=0) >= _EXACT_INTEGERS or np.min(array, initial=0) <= -_EXACT_INTEGERS)
+
+
+def warn_of_earlier_layout(context: LearnerContext) -> None:
+    """For a learner that declares its tensors as an earlier release did, see `LearnerContext.earlier_layout`."""
+    sites = (
+        "" if context.layouts.can_mix else ". If state_dict() renames tensors, its sites never load the global model"
+    )
+    context.warn(
+        "EarlierLayout",
+        "this federation began with a release that confused some of this model's parameters, statistics and constants, "
+        f"and keeps that layout, so clipping, server optimizers and codecs treat these tensors wrongly{sites}; to "
+        "correct that, upgrade all sites, and start a new federation with this model as initialModel",
+    )
+
+
+@contextmanager
+def observed_task(context: LearnerContext, task: TrainingTask) -> Iterator[TrainingTask]:
+    """The task for a `train` method, which cannot have applied a term or a setting that it has not read.
+
+    A subclass of an adapter inherits `supports`, also if it has a training loop of its own.
+    """
+    asked, given = _asked_terms(task), given_settings(task)
+    if not asked and not given:
+        yield task
+        return
+    read: set[str] = set()
+
+    class ObservedTask(TrainingTask):
+        def __getattribute__(self, name: str) -> Any:
+            read.update(asked + given if name == "__dict__" else [name])
+            return super().__getattribute__(name)
+
+    yield ObservedTask(**{field.name: getattr(task, field.name) for field in fields(task)})
+    if unread := [name for name in asked if name not in read]:
+        _warn_of_terms(context, unread, f"train() never read task.{unread[0]}; apply it in each step")
+    if "epochs" in read:
+        read.add("steps")  # A task with steps also has the number of epochs that they take.
+    for name in given:
+        if name not in read:
+            warn_if_given(context, task, name, f"the learner trains with its own settings, and never reads task.{name}")
+
+
+def _asked_terms(task: TrainingTask) -> list[str]:
+    return ["proximal_mu"] * bool(task.proximal_mu) + ["correction"] * (task.correction is not None)
+
+
+def _warn_of_terms(context: LearnerContext, terms: list[str], cause: str) -> None:
+    context.warn(
+        "TermNotApplied", f"the model was trained without {' and '.join(map(_TERMS.__getitem__, terms))}: {cause}"
+    )
+
+
+def _differ(one: Array, other: Array) -> bool:
+    """The first values nearly always decide, which saves a pass over a large tensor."""
+    one, other = np.asarray(one), np.asarray(other)
+    return not (np.array_equal(one.flat[:_SAMPLE], other.flat[:_SAMPLE]) and np.array_equal(one, other))

@@ -1,0 +1,1 @@
+"""Keeps learners that were written for earlier releases working."""

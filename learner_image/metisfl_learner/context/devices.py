@@ -1,0 +1,105 @@
+"""Chooses the device for a learner's framework, and records where it computes."""
+
+from __future__ import annotations
+
+import gc
+import math
+import os
+import sys
+import traceback
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+
+from metisfl.host.gpus import visible_gpus
+from metisfl.variables import LearnerVariable
+from metisfl.wire.layout import is_float
+from metisfl_learner.warnings.pending_warnings import Warn
+
+
+@dataclass
+class Placement:
+    """Where and how a learner computes. Adapters fill it in, for `metisfl check` and the simulator."""
+
+    device: str = "cpu"
+    name: str = ""
+    """The product, such as "NVIDIA L4"."""
+    mixed_precision: str = ""
+    """The narrower dtype of some operations, such as "bfloat16"."""
+    peak_memory: Callable[[], int | None] | None = None
+    """The most bytes that this process has had allocated on the device."""
+    cpu_scope: Callable[[], AbstractContextManager[Any]] = nullcontext
+    """For frameworks that parameter `device` does not control: a learner created and used in it computes on the CPU."""
+
+    @property
+    def on_cpu(self) -> bool:
+        return self.device == "cpu"
+
+    def observed(self) -> Placement:
+        """The same, or PyTorch's GPU if a learner without an adapter for PyTorch has used that."""
+        if not self.on_cpu or not gpu_allocations():
+            return self
+        torch = sys.modules["torch"]
+        device, name = f"cuda:{torch.cuda.current_device()}", torch.cuda.get_device_name()
+        return replace(self, device=device, name=name, peak_memory=torch.cuda.max_memory_allocated)
+
+
+def automatic_device(ordinal: int) -> str:
+    """A GPU that PyTorch can use, or else "cpu". `ordinal`: learners on the same machine use its GPUs in turn.
+
+    Only returns a GPU if PyTorch has been imported. Apple's GPUs are not chosen, for example because they do not
+    support float64.
+    """
+    torch = sys.modules.get("torch")
+    if torch is None or not torch.cuda.is_available():
+        return "cpu"
+    if os.environ.get(LearnerVariable.FIRST_GPU) == "true":
+        return "cuda:0"
+    return f"cuda:{ordinal % torch.cuda.device_count()}"
+
+
+def gpu_allocations() -> int:
+    """How often PyTorch has allocated memory on its current GPU in this process."""
+    torch = sys.modules.get("torch")
+    if torch is None or not torch.cuda.is_initialized():
+        return 0
+    return int(torch.cuda.memory_stats().get("allocation.all.allocated", 0))
+
+
+def warn_of_unused_gpu(parameters: Mapping[str, str], warn: Warn, cause: str) -> None:
+    """For a learner that computes on the CPU. It warns unless that was asked for, or the machine has no GPU."""
+    asked = parameters.get("device", "")
+    if asked.partition(":")[0] != "cpu" and (asked or visible_gpus(os.environ)):
+        reason = f"parameter device is '{asked}'" if asked else "there is a GPU"
+        warn("GpuNotUsed", f"computing on the CPU although {reason}: {cause}. Parameter device: cpu accepts the CPU")
+
+
+def free_memory_of(error: BaseException) -> None:
+    """Free what only the frames of a failed call refer to, such as activations. Tracebacks can still be printed."""
+    errors, seen = [error], set()
+    while errors:
+        if id(each := errors.pop()) not in seen:
+            seen.add(id(each))
+            traceback.clear_frames(each.__traceback__)
+            errors += [other for other in (each.__cause__, each.__context__) if other is not None]
+            errors += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+    gc.collect()
+    if (torch := sys.modules.get("torch")) is not None:
+        # For other learners on this GPU. After an error in a kernel, all calls of CUDA raise.
+        with suppress(Exception):
+            torch.cuda.empty_cache()
+
+
+def step_deviation(start: Mapping[str, Any], expected: Mapping[str, Any], found: Mapping[str, Any]) -> float:
+    """The Euclidean distance between two trained models, relative to that from `start` to `expected`."""
+
+    def distance(other: Mapping[str, Any]) -> float:
+        floats = (name for name, array in expected.items() if is_float(array.dtype))
+        differences = (expected[name].astype(np.float64) - other[name].astype(np.float64) for name in floats)
+        return math.hypot(*(float(np.linalg.norm(difference)) for difference in differences))
+
+    error, step = distance(found), distance(start)
+    return error / step if step else math.inf if error else 0.0

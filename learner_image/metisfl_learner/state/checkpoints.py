@@ -1,0 +1,221 @@
+"""State that a learner keeps between rounds, such as personal tensors or an optimiser's moments.
+
+A round is repeated if its result was lost, for example when a run is killed and resumed. The second training must start
+from the same state as the first. So each training saves a new checkpoint, and the one from before its round is kept.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import DTypeLike
+
+from metisfl_learner.context.timeline import Moment
+from metisfl_learner.learner import LearnerContext
+from metisfl_learner.state.array_stores import ArrayStore, FileStore, Flat, MemoryStore
+
+
+class _Label(NamedTuple):
+    """The training that saved a checkpoint. Round 0 stands for the time before any training."""
+
+    round: int = 0
+    seed: int = 0
+    version: int = 0
+    """The first model version that can contain the training's result."""
+    predecessors: int = 0
+    """Number of checkpoints that it builds on, including deleted ones."""
+
+    @property
+    def training(self) -> tuple[int, int]:
+        return self.round, self.seed
+
+
+class Checkpoints(ArrayStore):
+    """One array, in the learner's state directory, or in memory without one. `load` returns the value for the task in
+    progress, so callers must load it in every task."""
+
+    def __init__(
+        self,
+        context: LearnerContext,
+        what: str,
+        dtype: DTypeLike = np.uint8,
+        kind: str = "",
+        *,
+        essential: bool = False,
+        inherited: bool = True,
+    ) -> None:
+        """`what`: a name for files and messages. `kind`: describes the content; other kinds have other files.
+
+        `essential`: if the federation returns to a round before the oldest checkpoint, continue with that checkpoint
+        instead of none. `inherited`: a restored federation starts with the checkpoints of the one that it continues.
+        """
+        self._context = context
+        self._what = what
+        self._essential = essential
+        self._saved_at: Moment | None = None
+        self._create: Callable[[_Label], MemoryStore | FileStore] = _in_memory
+        self._stores: dict[_Label, MemoryStore | FileStore] = {}
+        # A restored federation is not expected to have what it does not inherit.
+        self._found = not inherited and bool(context.timeline.earlier_uids)
+        if context.state_dir is not None:
+            files = _Files(context, context.state_dir, what, dtype, kind)
+            self._create = files.create
+            self._stores.update(files.own() or (files.inherit() if inherited else {}))
+            self._found |= any(map(files.is_trained, self._stores))
+
+    def load(self, elements: int | None) -> Flat | None:
+        label = self._current(self._context.timeline.now)
+        if label is None:
+            self._context.logger.info("no %s of earlier tasks was found: it starts at zero", self._what)
+            return None
+        return self._stores[label].load(elements)
+
+    def save(self, *parts: Flat) -> None:
+        if any(part.size for part in parts):
+            self.require()
+        self._save(self._context.timeline.now, *parts)
+
+    def stage(self, array: Flat) -> Callable[[], None]:
+        self.require()
+        return partial(self._save, self._context.timeline.now, array)
+
+    def require(self) -> None:
+        """The learner needs this state, so warn if it is lost or at risk. Saving implies that, but loading does not:
+        plain SGD, for example, looks for state and never has any."""
+        self._context.state_warnings.keeps(self._what, self._context.warn, found=self._found)
+
+    def _current(self, now: Moment | None) -> _Label | None:
+        """The checkpoint that a task starts from, or has saved."""
+        if now is None or not self._stores:
+            return max(self._stores, default=None)
+        if earlier := [label for label in self._stores if self._precedes(label, now)]:
+            return max(earlier)
+        oldest = min(self._stores)
+        if not oldest.predecessors or now.version == 0:
+            return None
+        if now.training is None:
+            return oldest
+        if now.training[0] == 1:
+            return None  # In a group, round 1 does not start from version 0.
+        outcome = "is used although it contains later rounds" if self._essential else "starts anew"
+        self._context.warn(
+            "LearnerStateAhead",
+            f"the federation has returned to round {now.training[0]}, and the oldest {self._what} at this learner is "
+            f"from round {oldest.round}: it {outcome}. For an exact continuation, also restore the learner's state "
+            "directory",
+        )
+        return oldest if self._essential else None
+
+    def _precedes(self, label: _Label, now: Moment) -> bool:
+        if now.training is None:
+            return label.version <= now.version
+        return label.training < now.training or (label.training == now.training and self._saved_at is now)
+
+    def _save(self, now: Moment | None, *parts: Flat) -> None:
+        current = self._current(now)
+        if now is not None and now.overlaps and now.training is None:
+            message = f"the next training has already run, so it lacks what evaluate() has changed in the {self._what}"
+            self._context.warn("EvaluationStateLost", f"{message}; change it in training, or turn overlap off")
+        if now is None or now.training is None or self._saved_at is now:
+            self._write(current or _Label(), parts)
+            return
+        label = _Label(*now.training, now.version + 1, 0 if current is None else current.predecessors + 1)
+        if self._write(label, parts):
+            self._saved_at = now
+            # After an early training, the round before it is not committed yet.
+            self._prune(label, rounds=2 if now.overlaps else 1)
+            if now.overlaps:
+                self._context.timeline.unless_confirmed(partial(self._delete, label))
+
+    def _delete(self, label: _Label) -> None:
+        """Both attempts at a task may have saved this checkpoint, so it may already be deleted."""
+        if label in self._stores:
+            self._stores.pop(label).delete()
+
+    def _write(self, label: _Label, parts: tuple[Flat, ...]) -> bool:
+        store = self._stores.get(label) or self._create(label)
+        store.save(*parts)
+        if store.exists:
+            self._stores[label] = store
+        return store.exists
+
+    def _prune(self, newest: _Label, rounds: int) -> None:
+        """Keep only what is needed to continue, to repeat the newest training, and to repeat so many whole rounds."""
+        earlier = sorted(label for label in self._stores if label.training < newest.training)
+        before_round = [label for label in earlier if label.round < newest.round]
+        for label in self._stores.keys() - {newest, *earlier[-1:], *before_round[-rounds:]}:
+            self._stores.pop(label).delete()
+
+
+def _in_memory(label: _Label) -> MemoryStore:
+    return MemoryStore()
+
+
+class _Files:
+    """The files of one array's checkpoints: WHAT-<federation and kind>-<learner>.<label>.npy."""
+
+    _NAME = re.compile(r".*-(\w+)\.(\d+)-(\d+)-(\d+)-(\d+)\.npy")
+
+    def __init__(self, context: LearnerContext, directory: Path, what: str, dtype: DTypeLike, kind: str) -> None:
+        self._context = context
+        self._directory = directory
+        self._what = what
+        self._kind = [kind] if kind else []
+        self._learner = _digest(context.learner_id)[:8]
+        self._stem = f"{self._prefix(context.federation_uid)}-{self._learner}"
+        self._open = partial(FileStore, what=what, dtype=dtype, warn=context.warn)
+        with suppress(OSError):
+            # One pattern for all learners, because each pattern is compiled, and a simulation has many learners.
+            for unfinished in directory.glob("*.*.tmp"):
+                if unfinished.name.startswith(f"{self._stem}."):
+                    unfinished.unlink()
+
+    def create(self, label: _Label) -> FileStore:
+        return self._open(self._directory / f"{self._stem}.{'-'.join(map(str, label))}.npy")
+
+    def own(self) -> dict[_Label, FileStore]:
+        return self._by_learner(self._context.federation_uid).get(self._learner, {})
+
+    def is_trained(self, label: _Label) -> bool:
+        """False for the initial values that a constructor has saved. A file of an earlier release has their label, but
+        another name."""
+        return label.round > 0 or not self.create(label).exists
+
+    def inherit(self) -> dict[_Label, FileStore]:
+        """Copy the checkpoints of the federation that this one continues. That one may be resumed, too."""
+        for uid in self._context.timeline.earlier_uids:
+            if found := self._by_learner(uid):
+                # A site enrols again after a restore, and may get another ordinal.
+                learner = min(found) if len(found) == 1 else self._learner
+                for label, store in found.get(learner, {}).items():
+                    if (array := store.load(None)) is not None:
+                        self.create(label).save(array)
+                break
+        return self.own()
+
+    def _by_learner(self, uid: str) -> dict[str, dict[_Label, FileStore]]:
+        found: dict[str, dict[_Label, FileStore]] = {}
+        # Earlier releases kept one file without a label.
+        unlabelled = f"{self._what}-{_digest(uid, self._context.learner_id, *self._kind)}.npy"
+        for path in self._directory.glob(f"{self._what}-*.npy"):
+            if path.name == unlabelled:
+                found.setdefault(self._learner, {})[_Label()] = self._open(path)
+            elif path.name.startswith(self._prefix(uid)) and (match := self._NAME.fullmatch(path.name)):
+                learner, *label = match.groups()
+                found.setdefault(learner, {})[_Label(*map(int, label))] = self._open(path)
+        return found
+
+    def _prefix(self, uid: str) -> str:
+        return f"{self._what}-{_digest(uid, *self._kind)}"
+
+
+def _digest(*names: str) -> str:
+    """The controller chooses the names, so they must not appear in paths."""
+    return hashlib.sha256("/".join(names).encode()).hexdigest()[:32]

@@ -1,0 +1,75 @@
+"""Warns if the state that a learner keeps between rounds has been lost, or will be lost with its pod."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+
+from metisfl_learner.warnings.pending_warnings import Warn
+
+_MOUNTS = Path("/proc/self/mountinfo")
+
+_DESCRIPTIONS = {
+    "model": "local baseline",
+    "optimizer-kind": "optimizer state",
+    "residual": "residual of TopK",
+    "variate": "control variate",
+}
+"""For checkpoints whose names would mean nothing to a user."""
+
+_COUNTERS = {"loader-position", "loss-scale", "trainer-counters", "training-position"}
+"""Adapters keep these few numbers for ordinary models. They alone are no reason to ask for a volume."""
+
+
+@dataclass
+class StateWarnings:
+    """Shared by all state of one learner, so that one warning names all of it."""
+
+    has_contributed: bool = False
+    """Whether an update of this learner was in the model when it joined. Only the controller still knows that after
+    the state directory has been lost."""
+    ends_with_pod: bool = False
+    _lost: set[str] = field(default_factory=set, init=False)
+    _at_risk: set[str] = field(default_factory=set, init=False)
+
+    def keeps(self, what: str, warn: Warn, *, found: bool) -> None:
+        """The learner has state of this name to keep. `found`: whether it began with that of an earlier training."""
+        description = _DESCRIPTIONS.get(what, what.replace("-", " "))
+        if self.has_contributed and not found and description not in self._lost:
+            self._lost.add(description)
+            advice = "add `storage: {}` to its group" if self.ends_with_pod else "keep its state directory"
+            warn(
+                "LearnerStateLost",
+                f"it has trained before, but finds no saved state, and starts anew with its {_listed(self._lost)}; "
+                f"to prevent this, {advice}",
+            )
+        if self.ends_with_pod and what not in _COUNTERS and description not in self._at_risk:
+            self._at_risk.add(description)
+            warn(
+                "LearnerStateAtRisk",
+                f"it loses its {_listed(self._at_risk)} if its pod is replaced, as in a node drain or a suspension; "
+                "add `storage: {}` to its group",
+            )
+
+
+def ends_with_pod(state_dir: Path | None) -> bool:
+    """Whether the directory is an emptyDir volume of Kubernetes.
+
+    The operator does not pass this in a variable, because a new variable would replace the pods of running learners.
+    """
+    return state_dir in _empty_dirs(_MOUNTS)
+
+
+@cache
+def _empty_dirs(mounts: Path) -> frozenset[Path]:
+    """The fourth field of a mount is its source, and the fifth is its mount point; see proc_pid_mountinfo(5)."""
+    try:
+        rows = [line.split(" ") for line in mounts.read_text(encoding="utf-8", errors="replace").split("\n") if line]
+    except OSError:
+        return frozenset()
+    return frozenset(Path(row[4]) for row in rows if "/kubernetes.io~empty-dir/" in row[3])
+
+
+def _listed(descriptions: set[str]) -> str:
+    return " and ".join(sorted(descriptions))

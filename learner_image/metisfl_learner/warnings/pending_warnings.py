@@ -1,0 +1,97 @@
+"""The warnings of a learner, until its session sends them to the controller."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Protocol
+
+from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl_learner.warnings.harmless_warnings import HARMLESS
+
+
+class Warn(Protocol):
+    """The type of `LearnerContext.warn`."""
+
+    def __call__(self, reason: str, message: str, *, private: str = "") -> None: ...
+
+
+@dataclass(frozen=True)
+class PendingWarning:
+    """The fields of `LearnerWarning` in controller.proto."""
+
+    reason: str
+    message: str
+    round: int
+    member: str = ""
+    rounds: int = 0
+    withdrawn: bool = False
+    settings: tuple[str, ...] = ()
+
+
+_MAX_WITH_MEMBERS = MAX_WARNINGS_PER_LEARNER - 8
+"""A group's warnings leave room for those of its aggregator."""
+
+_TOO_MANY = PendingWarning("TooManyWarnings", "there are further warnings; see the logs at this site", 0)
+
+
+class PendingWarnings:
+    """The latest warning for each reason.
+
+    Any thread may add one. It relies on atomic operations of `dict` and has no lock, so that users' code can copy and
+    pickle its LearnerContext.
+    """
+
+    def __init__(self, *, private_study: bool = False) -> None:
+        self._private_study = private_study
+        self.round = 0
+        """The round of the learner's latest training task."""
+        self._latest: dict[tuple[str, str], PendingWarning] = {}
+        self._withheld: dict[str, str] = {}
+        """Messages by reason. They are kept apart, so that they cannot cause TooManyWarnings either."""
+
+    def add(
+        self,
+        reason: str,
+        message: str,
+        *,
+        harmless: bool = False,
+        member: str = "",
+        rounds: int = 0,
+        withdrawn: bool = False,
+        settings: tuple[str, ...] = (),
+    ) -> bool:
+        """Returns whether the message is new. Raises ValueError if the reason is not in CamelCase.
+
+        A private study sends the warning only if it is `harmless`, or if its reason is in HARMLESS.
+        """
+        if not re.fullmatch(WARNING_REASON, reason):
+            raise ValueError(f"the reason of a warning must be a name in CamelCase, such as RowsDropped: {reason!r}")
+        if self._private_study and not harmless and reason not in HARMLESS:
+            is_new, self._withheld[reason] = self._withheld.get(reason) != message, message
+            return is_new
+        before = self._latest.get((reason, member))
+        if before is None and not self._make_room(_MAX_WITH_MEMBERS if member else MAX_WARNINGS_PER_LEARNER - 1):
+            self._latest[_TOO_MANY.reason, ""] = _TOO_MANY
+        else:
+            self._latest[reason, member] = PendingWarning(
+                reason, message, self.round, member, rounds, withdrawn, settings
+            )
+        return before is None or before.message != message
+
+    def _make_room(self, limit: int) -> bool:
+        """Whether there are fewer entries than the limit, without the withdrawals of earlier rounds."""
+        for warning in self.latest:
+            if warning.withdrawn and warning.round < self.round:
+                self._latest.pop((warning.reason, warning.member), None)
+        return len(self._latest) < limit
+
+    @property
+    def latest(self) -> list[PendingWarning]:
+        """The warnings to send."""
+        return list(self._latest.copy().values())
+
+    @property
+    def messages(self) -> dict[str, str]:
+        """The latest message for each reason, including those that are not sent."""
+        return self._withheld | {warning.reason: warning.message for warning in self.latest}

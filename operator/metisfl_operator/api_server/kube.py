@@ -1,0 +1,303 @@
+"""The calls to the API server that reconciling needs, each with a time limit."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, Protocol
+
+import urllib3.exceptions
+from kubernetes import client, config
+from kubernetes.client.exceptions import ApiException
+from kubernetes.dynamic import DynamicClient
+
+from metisfl.spec import API_GROUP, API_VERSION, KIND, PLURAL
+from metisfl_operator.api_server.api_versions import MOVED, NEWER_FIELDS, ApiVersions, plurals, without_newer_fields
+from metisfl_operator.names import FIELD_MANAGER
+from metisfl_operator.resources.metadata import Manifest
+
+CONNECT_SECONDS, READ_SECONDS = 5, 20
+_TIMEOUT = (CONNECT_SECONDS, READ_SECONDS)
+_LOG_BYTES = 1 << 20
+PAGE_SIZE = 500
+"""Objects in one response to a list. It limits the memory that the response needs."""
+
+# Defined here, because discovery takes time at startup and needs a cache that can become outdated.
+_COLLECTIONS = {
+    KIND: (f"apis/{API_GROUP}/{API_VERSION}", PLURAL),
+    "StatefulSet": ("apis/apps/v1", "statefulsets"),
+    "PersistentVolumeClaim": ("api/v1", "persistentvolumeclaims"),
+    "ConfigMap": ("api/v1", "configmaps"),
+    "Service": ("api/v1", "services"),
+    "Secret": ("api/v1", "secrets"),
+    "Pod": ("api/v1", "pods"),
+    "Event": ("api/v1", "events"),
+    "NetworkPolicy": ("apis/networking.k8s.io/v1", "networkpolicies"),
+    "PodDisruptionBudget": ("apis/policy/v1", "poddisruptionbudgets"),
+    "Ingress": ("apis/networking.k8s.io/v1", "ingresses"),
+    "Certificate": ("apis/cert-manager.io/v1", "certificates"),
+    "TLSRoute": ("apis/gateway.networking.k8s.io/v1", "tlsroutes"),
+    "PriorityClass": ("apis/scheduling.k8s.io/v1", "priorityclasses"),
+    "Lease": ("apis/coordination.k8s.io/v1", "leases"),
+    "Workload": ("apis/kueue.x-k8s.io/v1beta2", "workloads"),
+    "ResourceFlavor": ("apis/kueue.x-k8s.io/v1beta2", "resourceflavors"),
+    "WorkloadPriorityClass": ("apis/kueue.x-k8s.io/v1beta2", "workloadpriorityclasses"),
+}
+
+
+class KubeError(Exception):
+    """A response other than success, with the server's message. `code`: the HTTP status; 0 if there was no response.
+    `fields`: paths of invalid fields in the object."""
+
+    def __init__(self, code: int, message: str, fields: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.code = code
+        self.fields = fields
+
+    @property
+    def rejected(self) -> bool:
+        """Whether the object itself is probably invalid, so that its author should be told."""
+        # In a server-side apply, API servers report a field with an invalid type as an internal error.
+        return self.code in (400, 403, 422, 500)
+
+
+class Kube(Protocol):
+    """Calls to the API server. All methods raise KubeError."""
+
+    def serves(self, kind: str) -> bool:
+        """Whether the API server has this kind of an API group now."""
+        ...
+
+    def get(self, kind: str, namespace: str, name: str) -> Manifest | None: ...
+
+    def peek(self, kind: str, namespace: str, name: str) -> Manifest | None:
+        """Like `get`, but the result may be up to a minute old."""
+        ...
+
+    def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]: ...
+
+    def search(self, kind: str, namespace: str, labels: str) -> Sequence[Manifest]:
+        """Like `list`, but the result is current, and includes objects that the operator does not manage."""
+        ...
+
+    def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterable[Manifest]:
+        """Like `search`, but it requests one page of objects at a time."""
+        ...
+
+    def log(self, namespace: str, pod: str, query: Mapping[str, str]) -> bytes: ...
+
+    def apply(self, manifest: Manifest) -> Manifest: ...
+
+    def overwrite(self, manifest: Manifest) -> Manifest: ...
+
+    def merge_status(self, manifest: Manifest) -> Manifest: ...
+
+    def create(self, manifest: Manifest) -> Manifest: ...
+
+    def delete(self, manifest: Manifest) -> None: ...
+
+
+@dataclass(frozen=True)
+class KubeClient:
+    """Implements `Kube` with the official client."""
+
+    dynamic: DynamicClient
+    may_write: Callable[[], bool] = lambda: True
+    """Asked before each write, because a replica can lose its leadership during a pass."""
+
+    @classmethod
+    def connect(cls) -> KubeClient:
+        """Use the pod's service account, or the kubeconfig if there is none."""
+        settings = client.Configuration()
+        try:
+            config.load_incluster_config(client_configuration=settings)
+        except config.ConfigException:
+            config.load_kube_config(client_configuration=settings)
+        return cls.over(client.ApiClient(settings))
+
+    @classmethod
+    def over(cls, api_client: client.ApiClient) -> KubeClient:
+        return cls(DynamicClient(api_client, discoverer=lambda *_: None))
+
+    def serves(self, kind: str) -> bool:
+        prefix, plural = _COLLECTIONS[kind]
+        return plural in self._resources(prefix.removeprefix("apis/"))
+
+    def get(self, kind: str, namespace: str, name: str) -> Manifest | None:
+        if not self._serves(kind):
+            return None
+        try:
+            return self._call("get", self._path(kind, namespace, name))
+        except KubeError as error:
+            if error.code == 404:
+                return None
+            raise
+
+    def peek(self, kind: str, namespace: str, name: str) -> Manifest | None:
+        return self.get(kind, namespace, name)
+
+    def list(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> list[Manifest]:
+        """An empty namespace means all namespaces. Returns nothing if the server does not have this kind."""
+        return [*self.scan(kind, namespace, labels, fields)]
+
+    def scan(self, kind: str, namespace: str, labels: str = "", fields: str = "") -> Iterator[Manifest]:
+        if not self._serves(kind):
+            return
+        query = {"label_selector": labels or None, "field_selector": fields or None, "limit": PAGE_SIZE}
+        while True:
+            try:
+                page = self._call("get", self._path(kind, namespace), **query)
+            except KubeError as error:
+                if error.code == 404:
+                    return
+                raise
+            yield from page["items"]
+            if not page["metadata"].get("continue"):
+                return
+            query["_continue"] = page["metadata"]["continue"]
+
+    def search(self, kind: str, namespace: str, labels: str) -> Sequence[Manifest]:
+        return self.list(kind, namespace, labels)
+
+    def log(self, namespace: str, pod: str, query: Mapping[str, str]) -> bytes:
+        """The log of a pod, or its last megabyte."""
+        path, text = self._path("Pod", namespace, pod, "log"), b""
+        with _translated_errors():
+            response = self.dynamic.request(
+                "get", path, query_params=[*query.items()], serialize=False, _request_timeout=_TIMEOUT
+            )
+            while piece := response.read(_LOG_BYTES):
+                text = (text + piece)[-_LOG_BYTES:]
+        return text
+
+    def apply(self, manifest: Manifest) -> Manifest:
+        meta = manifest["metadata"]
+        return self._call(
+            "patch",
+            self._path(manifest["kind"], meta["namespace"], meta["name"]),
+            body=yaml_text(self._served(manifest)),
+            # With a charset, because some versions of the client would otherwise serialise the text again.
+            content_type="application/apply-patch+yaml; charset=utf-8",
+            field_manager=FIELD_MANAGER,
+            force_conflicts=True,
+        )
+
+    def overwrite(self, manifest: Manifest) -> Manifest:
+        """Like `apply`, but replaces lists completely. Server-side apply keeps entries that others have added."""
+        return self._merge(manifest)
+
+    def merge_status(self, manifest: Manifest) -> Manifest:
+        """A null in `manifest` removes the field."""
+        return self._merge(manifest, "status")
+
+    def create(self, manifest: Manifest) -> Manifest:
+        return self._call("post", self._path(manifest["kind"], manifest["metadata"]["namespace"]), body=manifest)
+
+    def delete(self, manifest: Manifest) -> None:
+        """Delete this object, but not a later one with the same name. Does nothing if it no longer exists."""
+        meta = manifest["metadata"]
+        options = {"preconditions": {"uid": meta["uid"]}, "propagationPolicy": "Background"}
+        try:
+            self._call("delete", self._path(manifest["kind"], meta["namespace"], meta["name"]), body=options)
+        except KubeError as error:
+            if error.code not in (404, 409):
+                raise
+
+    def _merge(self, manifest: Manifest, *subresource: str) -> Manifest:
+        meta = manifest["metadata"]
+        return self._call(
+            "patch",
+            self._path(manifest["kind"], meta["namespace"], meta["name"], *subresource),
+            body=self._served(manifest),
+            content_type="application/merge-patch+json",
+            field_manager=FIELD_MANAGER,
+        )
+
+    @cached_property
+    def _versions(self) -> ApiVersions:
+        return ApiVersions(self._resources)
+
+    @cached_property
+    def _minor_version(self) -> int:
+        return int(self._call("get", "/version")["gitVersion"].split(".")[1])
+
+    def _resources(self, version: str) -> set[str]:
+        try:
+            return plurals(self._call("get", f"/apis/{version}"))
+        except KubeError as error:
+            if error.code != 404:
+                raise
+            return set()
+
+    def _serves(self, kind: str) -> bool:
+        _, plural = _COLLECTIONS[kind]
+        return plural not in MOVED or self._versions.of(plural) is not None
+
+    def _version(self, kind: str) -> str:
+        """The group/version of a kind that moved. Raises KubeError if the server does not have it."""
+        version = self._versions.of(_COLLECTIONS[kind][1])
+        if version is None:
+            raise KubeError(
+                400, f"this cluster does not support {kind}: install what provides it ({_COLLECTIONS[kind][0]})"
+            )
+        return version
+
+    def _served(self, manifest: Manifest) -> Manifest:
+        """The manifest in a form that this server accepts."""
+        kind = manifest["kind"]
+        if kind in NEWER_FIELDS:
+            manifest = without_newer_fields(manifest, self._minor_version)
+        return {**manifest, "apiVersion": self._version(kind)} if _COLLECTIONS[kind][1] in MOVED else manifest
+
+    def _path(self, kind: str, namespace: str, *rest: str) -> str:
+        prefix, plural = _COLLECTIONS[kind]
+        if plural in MOVED:
+            prefix = f"apis/{self._version(kind)}"
+        scope = ("namespaces", namespace) if namespace else ()
+        return "/" + "/".join((prefix, *scope, plural, *rest))
+
+    def _call(self, method: str, path: str, **parameters: Any) -> Manifest:
+        if method != "get" and not self.may_write():
+            raise KubeError(0, "this replica of the operator is not the leader")
+        with _translated_errors():
+            answer: Manifest = self.dynamic.request(
+                method, path, serializer=_plain, _request_timeout=_TIMEOUT, **parameters
+            )
+        return answer
+
+
+@contextmanager
+def _translated_errors() -> Iterator[None]:
+    try:
+        yield
+    except ApiException as error:
+        raise _kube_error(error) from error
+    except urllib3.exceptions.HTTPError as error:
+        raise KubeError(0, f"the API server does not answer: {error}") from error
+
+
+def yaml_text(manifest: Manifest) -> bytes:
+    """JSON that is also valid YAML, which API servers expect in a server-side apply. YAML escapes characters beyond
+    U+FFFF, such as emoji, in another way, and requires escapes for some other characters."""
+    text = json.dumps(manifest, ensure_ascii=False)
+    return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
+
+
+def _plain(_: DynamicClient, data: Manifest) -> Manifest:
+    """Return responses as dictionaries, which the client would otherwise wrap."""
+    return data
+
+
+def _kube_error(error: ApiException) -> KubeError:
+    """With the message of the Status object in the response, or else the response itself."""
+    code = int(error.status or 0)
+    try:
+        answer = json.loads(error.body)
+        causes = (answer.get("details") or {}).get("causes") or ()
+        return KubeError(code, str(answer["message"]), [str(cause.get("field", "")) for cause in causes])
+    except (TypeError, ValueError, KeyError, AttributeError):
+        return KubeError(code, str(error.reason or error))

@@ -1,0 +1,61 @@
+"""Lets a replica reconcile only while it holds the Lease. The other replicas only watch.
+
+A leader that cannot renew the Lease does not exit, so it continues as soon as an outage of the API server has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+from metisfl_operator.api_server.kube import KubeError
+from metisfl_operator.election.lease import RENEW_SECONDS, Lease
+from metisfl_operator.watching.object_cache import ObjectCache
+from metisfl_operator.watching.queue import ReconcileQueue
+
+log = logging.getLogger(__name__)
+
+
+class Leadership:
+    """Pauses and resumes `queue`."""
+
+    def __init__(self, lease: Lease, queue: ReconcileQueue, cache: ObjectCache) -> None:
+        self._lease, self._queue, self._cache = lease, queue, cache
+        # A renewal must not wait for a thread that reconciles.
+        self._thread = ThreadPoolExecutor(1, "lease")
+        self.refusal = ""
+        """The API server's message if this replica may not use the Lease."""
+        queue.pause()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        log.info("waiting for Lease %s as %s", self._lease.metadata["name"], self._lease.identity)
+        leads = False
+        while True:
+            await self._call(self._lease.acquire_or_renew)
+            led, leads = leads, self._lease.is_held()
+            if leads and not led:
+                log.info("this replica is now the leader")
+                # The watches may not have reported the last writes of the previous leader yet.
+                self._cache.invalidate()
+                self._queue.resume()
+            elif led and not leads:
+                log.warning("this replica is no longer the leader")
+                self._queue.pause()
+            await asyncio.sleep(RENEW_SECONDS)
+
+    async def resign(self) -> None:
+        """Call this after `run` and all passes have ended."""
+        await self._call(self._lease.release)
+        self._thread.shutdown()
+
+    async def _call(self, step: Callable[[], None]) -> None:
+        try:
+            await asyncio.get_running_loop().run_in_executor(self._thread, step)
+        except KubeError as error:
+            log.warning("Lease %s cannot be used: %s", self._lease.metadata["name"], error)
+            self.refusal = str(error) if error.code in (403, 404, 422) else ""
+        else:
+            self.refusal = ""

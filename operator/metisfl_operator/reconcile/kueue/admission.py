@@ -1,0 +1,271 @@
+"""Reads and writes a federation's Workload, and decides whether its pods may run."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import cached_property
+
+from metisfl.federation.names import LABEL_QUEUE
+from metisfl.spec.pods import pods_of
+from metisfl.spec.status import ConditionType
+from metisfl_operator import names
+from metisfl_operator.api_server.kube import Kube, KubeError
+from metisfl_operator.reconcile import pods
+from metisfl_operator.reconcile.conditions import find
+from metisfl_operator.reconcile.kueue import workload as workloads
+from metisfl_operator.reconcile.kueue.placement import ConflictError, Placement, combined
+from metisfl_operator.reconcile.kueue.stopping import has_stopped
+from metisfl_operator.reconcile.kueue.workload import KUEUE, MAX_POD_SETS, WORKLOAD, Workload
+from metisfl_operator.reconcile.lifecycle import Lifecycle
+from metisfl_operator.reconcile.observe import Observed, read_status
+from metisfl_operator.reconcile.problem import Judgement, Problem
+from metisfl_operator.reconcile.reasons import Reason
+from metisfl_operator.resources.metadata import Manifest, Owner
+
+LABEL_PRIORITY = f"{KUEUE}/priority-class"
+_LABEL_TIME_LIMIT = f"{KUEUE}/max-exec-time-seconds"
+_NO_KUEUE = "this cluster does not have Kueue 0.15 or later"
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class Admission:
+    """`queued`: the condition Queued, which is true while no pod may run. Both are None without a queue."""
+
+    queued: Judgement | None = None
+    placement: Placement | None = None
+    is_settled: bool = True
+    """False if a write to the Workload has to be repeated."""
+
+    @property
+    def waits(self) -> bool:
+        return self.queued is not None and self.queued.holds
+
+
+class _UnusableError(Exception):
+    """Somebody has to change the federation or the queue."""
+
+
+@dataclass(frozen=True)
+class Gate:
+    """For one pass. `manifest`: the Federation. `pod_sets` builds those that its spec needs now."""
+
+    kube: Kube
+    owner: Owner
+    manifest: Manifest
+    observed: Observed
+    pod_sets: Callable[[], list[Manifest]]
+    now: datetime
+    requires_queue: bool = False
+    _failed_writes: list[KubeError] = field(default_factory=list, init=False)
+    _ignored_labels: list[str] = field(default_factory=list, init=False)
+
+    def admission(
+        self, stage: Lifecycle, obstacles: Sequence[Problem], *, complete: bool, continuing: bool
+    ) -> Admission:
+        """`stage`: as without a queue. `obstacles`: why no pod could start even with quota. `complete`: whether a run
+        that has ended was successful. `continuing`: whether it starts again now. Raises KubeError."""
+        if "parent" in self.manifest["spec"]:
+            return Admission(placement=Placement.of(self.manifest))
+        stored = Placement.of(self.observed.child("ConfigMap", names.controller_name(self.owner.name)))
+        runs_outside = stored is None and stage.learners_run and self._has_started and not continuing
+        if not self._queue or not self.kube.serves(WORKLOAD):
+            if self.requires_queue:
+                return self._without_required_queue(stage, stored, runs_outside=runs_outside, complete=complete)
+            return self._ignored(_NO_KUEUE) if self._queue else self._without_queue(stored)
+        if runs_outside and not self._workload:
+            return self._ignored("the federation was already running; suspend and resume it to put it into the queue")
+        placement = stored or Placement()
+        try:
+            if obstacles:
+                # The federation that has the initial model may need this very quota to start its controller.
+                self._leave(Lifecycle.SUSPENDED, complete)
+                words = f"no quota is requested yet: {obstacles[0].message}"
+                return Admission(Judgement(True, obstacles[0].reason, self._told(words)), placement)
+            return self._admit(placement) if stage.learners_run else Admission(self._leave(stage, complete), placement)
+        except (_UnusableError, ConflictError, KubeError) as error:
+            # An error of the API server itself must not stop pods that were admitted.
+            if isinstance(error, KubeError) and error.code not in (400, 403, 422):
+                raise
+            return Admission(Judgement(stage.learners_run, Reason.QUEUE_UNUSABLE, self._told(str(error))), placement)
+
+    def ignored_labels(self) -> list[str]:
+        """A warning for each of Kueue's labels that had no effect in `admission`."""
+        found = [*self._ignored_labels]
+        if _LABEL_TIME_LIMIT in self._labels:
+            found.insert(0, f"{_LABEL_TIME_LIMIT} has no effect; set spec.termination.maxActiveSeconds")
+        if LABEL_PRIORITY in self._labels and not self._queue:
+            found.append(f"{LABEL_PRIORITY} has no effect without {LABEL_QUEUE}")
+        for part in ("podLabels", "podAnnotations"):
+            keys = {key for pod in pods_of(self.manifest["spec"]) for key in pod.get(part, ())}
+            advice = f"is not supported in {part}; only the Federation's own labels put it into a queue"
+            found += [f"{key} {advice}" for key in sorted(keys) if key.startswith(f"{KUEUE}/")]
+        return [f"{Reason.LABEL_IGNORED}: {each}" for each in found]
+
+    def _without_queue(self, stored: Placement | None) -> Admission:
+        was_queued = stored is not None or find(read_status(self.manifest).conditions, ConditionType.QUEUED)
+        if was_queued and self._workload is not None:
+            self.kube.delete(self._workload.manifest)
+        # The condition stays, because the start deadline counts from the time at which it became false.
+        left = Judgement(False, Reason.NO_QUOTA_NEEDED, f"The federation does not have the label {LABEL_QUEUE}")
+        return Admission(left if was_queued else None)
+
+    def _without_required_queue(
+        self, stage: Lifecycle, stored: Placement | None, *, runs_outside: bool, complete: bool
+    ) -> Admission:
+        command = f"kubectl label mfed {self.owner.name} -n {self.owner.namespace} {LABEL_QUEUE}=QUEUE"
+        why = _NO_KUEUE if self._queue else f"the federation names none: {command}"
+        message = f"The operator requires a queue, and {why}"
+        if runs_outside:
+            return Admission(Judgement(False, Reason.QUEUE_IGNORED, f"It runs outside of any quota. {message}"))
+        left = self._leave(Lifecycle.SUSPENDED if stage.learners_run else stage, complete) if stored else None
+        return Admission(Judgement(True, Reason.QUEUE_UNUSABLE, message) if stage.learners_run else left, stored)
+
+    def _admit(self, placement: Placement) -> Admission:
+        pod_sets, workload = self.pod_sets(), self._workload
+        if workload is not None and workload.serves(self._queue, pod_sets):
+            if workload.is_admitted:
+                if placement.admission != workload.admission:
+                    placement = self._placement(workload, pod_sets)
+                ready = sum(map(pods.ready, (*self.observed.pods, *self.observed.pods_below)))
+                patch = workload.with_readiness(self.now, ready=ready >= sum(each["count"] for each in pod_sets))
+                self._write(self.kube.merge_status, patch)
+                self._follow_priority(workload, pod_sets)
+                where = workload.status["admission"].get("clusterQueue")
+                return Admission(Judgement(False, Reason.ADMITTED, self._told(f"admitted by {where}")), placement)
+            if workload.has_quota and workload.holds("Evicted") and self._has_stopped():
+                self._write(self.kube.merge_status, workload.released(self.now))
+            self._follow_priority(workload, pod_sets)
+            reason, message = workload.why_waiting()
+        elif self._is_new or self._has_stopped():
+            if workload is not None:
+                self.kube.delete(workload.manifest)
+            reason, message = self._create(pod_sets).why_waiting()
+        else:
+            reason, message = Reason.REQUEUING, "the pods have no admission for this spec; they stop, and then queue"
+        return Admission(Judgement(True, reason, self._told(message)), placement, is_settled=not self._failed_writes)
+
+    def _leave(self, stage: Lifecycle, complete: bool) -> Judgement:
+        """For a federation that is suspended or has ended. Controllers that serve results need no quota."""
+        workload, is_suspended = self._workload, stage is Lifecycle.SUSPENDED
+        if workload is not None and not workload.holds("Finished"):
+            if workload.has_quota and not self._has_stopped(only_learners=not is_suspended):
+                return Judgement(False, Reason.RELEASING_QUOTA, self._told("the quota is held until the pods are gone"))
+            if is_suspended:
+                self.kube.delete(workload.manifest)
+            else:
+                self.kube.merge_status(workload.finished(self.now, complete=complete))
+        return Judgement(False, Reason.NO_QUOTA_NEEDED, self._told("the federation holds no quota"))
+
+    def _create(self, pod_sets: list[Manifest]) -> Workload:
+        if len(pod_sets) > MAX_POD_SETS:
+            raise _UnusableError(
+                f"Kueue allows {MAX_POD_SETS} pod sets, and the controller and the learner groups need "
+                f"{len(pod_sets)}; use fewer groups with more replicas"
+            )
+        wanted = workloads.build(self.owner, self._queue, pod_sets, self._priority(pod_sets))
+        try:
+            return Workload(self.kube.create(wanted))
+        except KubeError as error:
+            why = "the earlier one is still being deleted" if error.code == 409 else error
+            raise _UnusableError(f"Workload {wanted['metadata']['name']} cannot be created: {why}") from error
+
+    def _has_stopped(self, *, only_learners: bool = False) -> bool:
+        return has_stopped(self.kube, self.owner, self.now, only_learners=only_learners)
+
+    def _placement(self, workload: Workload, pod_sets: list[Manifest]) -> Placement:
+        assigned = {each["name"]: each for each in workload.status["admission"]["podSetAssignments"]}
+        checks = [one for each in workload.status.get("admissionChecks", ()) for one in each.get("podSetUpdates", ())]
+        updates = {}
+        for pod_set in pod_sets:
+            assignment = assigned[name := pod_set["name"]]
+            if "topologyAssignment" in assignment:
+                raise _UnusableError("topology-aware scheduling is not supported; use flavours without topologyName")
+            flavours = sorted(set(assignment.get("flavors", {}).values()))
+            specs = [self._read("ResourceFlavor", each).get("spec", {}) for each in flavours]
+            nodes = [{"nodeSelector": each.get("nodeLabels"), "tolerations": each.get("tolerations")} for each in specs]
+            updates[name] = combined(pod_set, [*nodes, *(each for each in checks if each["name"] == name)])
+        return Placement(self.owner.name, workload.admission, updates)
+
+    def _priority(self, pod_sets: list[Manifest]) -> Manifest:
+        """As for a Job: the class in the label, or else the first class of a pod, or else the cluster's default."""
+        of_pods = (each["template"]["spec"].get("priorityClassName") for each in pod_sets)
+        group, kind, name = KUEUE, "WorkloadPriorityClass", self._labels.get(LABEL_PRIORITY)
+        if not name:
+            group, kind, name = "scheduling.k8s.io", "PriorityClass", next(filter(None, of_pods), None)
+        if not name:
+            defaults = [each for each in self.kube.search(kind, "", "") if each.get("globalDefault")]
+            if not defaults:
+                return {"priority": 0}
+            name = min(defaults, key=lambda each: each["value"])["metadata"]["name"]
+        reference = {"group": group, "kind": kind, "name": name}
+        return {"priority": self._read(kind, name)["value"], "priorityClassRef": reference}
+
+    def _follow_priority(self, workload: Workload, pod_sets: list[Manifest]) -> None:
+        """While quota is reserved, Kueue only lets one WorkloadPriorityClass replace another."""
+        reference, label = workload.spec.get("priorityClassRef", {}), self._labels.get(LABEL_PRIORITY, "")
+        before = reference["name"] if reference.get("group") == KUEUE else ""
+        if before == label:
+            return
+        stays = f"the priority stays {workload.spec.get('priority', 0)}, because"
+        if workload.has_quota and not (before and label):
+            self._ignored_labels.append(f"{stays} {LABEL_PRIORITY} cannot be added or removed while quota is reserved")
+        elif workload.has_quota and not self.kube.get("WorkloadPriorityClass", "", label):
+            # A mistake in the label must not stop pods that were admitted.
+            self._ignored_labels.append(f"{stays} there is no WorkloadPriorityClass {label}")
+        else:
+            self._write(
+                self.kube.overwrite, workload.patch(spec={"priorityClassRef": None, **self._priority(pod_sets)})
+            )
+
+    def _read(self, kind: str, name: str) -> Manifest:
+        if (found := self.kube.get(kind, "", name)) is None:
+            raise _UnusableError(f"there is no {kind} {name}")
+        return found
+
+    def _write(self, call: Callable[[Manifest], Manifest], patch: Manifest | None) -> None:
+        """If the Workload has just changed, or Kueue's webhook is down, the next pass writes again."""
+        try:
+            if patch is not None:
+                call(patch)
+        except KubeError as error:
+            self._failed_writes.append(error)
+            if error.code == 500:
+                _log.warning("a Workload was not updated: %s", error)
+            elif error.code not in (404, 409):
+                raise
+
+    def _ignored(self, why: str) -> Admission:
+        message = f"the label {LABEL_QUEUE}={self._queue} has no effect, and the pods run outside of any quota: {why}"
+        return Admission(Judgement(False, Reason.QUEUE_IGNORED, message))
+
+    def _told(self, words: str) -> str:
+        return f"Queue {self._queue}: {words}" if self._queue else f"No queue: {words}"
+
+    @property
+    def _is_new(self) -> bool:
+        """A new federation has nothing to stop. To confirm that, the server would read all others in the namespace."""
+        return not (self._workload or self.observed.children or self.observed.pods or self.manifest.get("status"))
+
+    @property
+    def _has_started(self) -> bool:
+        controller = self.observed.child("StatefulSet", names.controller_name(self.owner.name))
+        return bool(controller and controller["spec"].get("replicas"))
+
+    @property
+    def _labels(self) -> dict[str, str]:
+        return self.manifest["metadata"].get("labels") or {}
+
+    @property
+    def _queue(self) -> str:
+        return self._labels.get(LABEL_QUEUE, "")
+
+    @cached_property
+    def _workload(self) -> Workload | None:
+        """Never from a cache, because pods must not start on an admission that has been taken back."""
+        found = self.kube.get(WORKLOAD, self.owner.namespace, workloads.name_of(self.owner))
+        return None if found is None else Workload(found)

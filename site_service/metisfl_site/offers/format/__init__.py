@@ -1,0 +1,1 @@
+"""What travels between a coordinator and a site: an offer with its code and statement, the keys, and the inbox."""

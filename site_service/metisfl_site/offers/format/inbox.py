@@ -1,0 +1,227 @@
+"""The inbox: static files through which offers reach sites. Nothing in it is trusted.
+
+SITE/studies        one line for each study: its id, and the SHA-256 of its file
+SITE/ID.offer       its offer, or the withdrawal of it
+SITE/index          the same for the newest study of each name; release 0.3.0 reads and writes only these
+SITE/NAME.offer
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import re
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import httpx
+
+from metisfl.host.extras import lacking
+from metisfl.host.files import replacing
+from metisfl.host.urls import redacted
+from metisfl_site.offers import OfferError
+from metisfl_site.offers.format.offer import MAX_BYTES, TOO_LARGE
+
+MAX_STUDIES = 1000
+
+_LINE = re.compile(r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?(?:\.[0-9a-f]{8})?) ([0-9a-f]{64})")
+_BY_NAME, _BY_ID = "index", "studies"
+_WEB = ("http://", "https://")
+_SILENCE_SECONDS, _DOWNLOAD_SECONDS, _LOCK_SECONDS = 15, 120, 10
+
+
+class InboxError(OfferError):
+    """The inbox cannot be reached, which says nothing about the offers in it."""
+
+
+class _ForbiddenError(OSError):
+    """S3 also answers so for an object that does not exist, unless the key may list the bucket."""
+
+
+def checksum(sealed: bytes) -> str:
+    return hashlib.sha256(sealed).hexdigest()
+
+
+@dataclass(frozen=True)
+class Inbox:
+    """`location`: a folder; for sites also an HTTP(S) address; for coordinators also the URL of an object store.
+    Methods raise OfferError."""
+
+    location: str
+    site: str
+
+    def index(self, *, expected: bool = False) -> dict[str, str]:
+        """The checksums by the study's id, or by its name if it is listed without one. `expected`: the site has had
+        offers, so a missing index is a problem."""
+        if (by_name := self._listed(_BY_NAME)) is None:
+            if expected:
+                raise InboxError(f"{self._shown}/{_BY_NAME} is not found; ask the coordinator whether it has moved")
+            return {}
+        by_id = self._listed(_BY_ID, optional=True) or {}
+        return {name: listed for name, listed in by_name.items() if listed not in by_id.values()} | by_id
+
+    def ids(self, name: str) -> list[str]:
+        """Of the studies with this name or id."""
+        return [each for each in self._listed(_BY_ID, optional=True) or {} if name in (each, each.partition(".")[0])]
+
+    def get(self, study: str) -> bytes:
+        if (sealed := self._read(f"{study}.offer")) is None:
+            raise InboxError(f"{self._shown}/{study}.offer is in the index, but does not exist")
+        return sealed
+
+    def put(self, study: str, sealed: bytes, *, withdraws: bool = False) -> None:
+        """`study`: an id, or only a name. A withdrawal leaves a newer study of the same name in its place."""
+        if self.location.startswith(_WEB):
+            raise OfferError("offers cannot be written to a web address; name the folder or bucket that it serves")
+        name = study.partition(".")[0]
+        with self._alone():
+            by_name, by_id = self._to_extend(_BY_NAME), self._to_extend(_BY_ID)
+            if study != name:
+                self._add(_BY_ID, study, sealed)
+            if not withdraws or study not in by_id or by_name.get(name) == by_id[study]:
+                self._add(_BY_NAME, name, sealed)
+
+    def has(self, study: str, sealed: bytes, *, withdraws: bool = False) -> bool:
+        """Whether sites find what `put` has written under this id. Another command can have overwritten it."""
+        by_name, by_id = self._listed(_BY_NAME) or {}, self._listed(_BY_ID) or {}
+        is_named = withdraws or by_name.get(study.partition(".")[0]) in by_id.values()
+        return is_named and by_id.get(study) == checksum(sealed) and self._read(f"{study}.offer") == sealed
+
+    @contextmanager
+    def _alone(self) -> Iterator[None]:
+        """Commands take turns in a folder. Object stores and some network file systems have no such locks."""
+        deadline = time.monotonic() + _LOCK_SECONDS
+        with ExitStack() as stack:
+            with suppress(OSError):
+                if "://" not in self.location:
+                    stack.callback(os.close, folder := os.open(self.location, os.O_RDONLY))
+                    while time.monotonic() < deadline:
+                        with suppress(BlockingIOError):
+                            fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                            break
+                        time.sleep(0.01)
+            yield
+
+    def _add(self, index: str, study: str, sealed: bytes) -> None:
+        self._write(f"{study}.offer", sealed)
+        # Read after the upload, which leaves another command little time to change it.
+        listed = self._listed(index) or {}
+        entries = [*(each for each in listed.items() if each[0] != study), (study, checksum(sealed))][-MAX_STUDIES:]
+        self._write(index, "".join(f"{name} {sha256}\n" for name, sha256 in entries).encode())
+
+    def _to_extend(self, index: str) -> dict[str, str]:
+        """An index that may not be read either does not exist, or must not be replaced. Creating it tells which."""
+        try:
+            return self._listed(index) or {}
+        except InboxError as error:
+            if not isinstance(error.__cause__, _ForbiddenError):
+                raise
+        self._write(index, b"", only_new=True)
+        return self._listed(index) or {}
+
+    def _listed(self, index: str, *, optional: bool = False) -> dict[str, str] | None:
+        """None if there is no such file or, if it is `optional`, if it may not be read."""
+        try:
+            content = self._read(index)
+        except InboxError as error:
+            if optional and isinstance(error.__cause__, _ForbiddenError):
+                return None
+            raise
+        if content is None:
+            return None
+        found = [
+            _LINE.fullmatch(line.strip()) for line in content.decode(errors="replace").splitlines() if line.strip()
+        ]
+        if not all(found) or len(found) > MAX_STUDIES:
+            raise InboxError(f"{self._shown}/{index} is not an index of at most {MAX_STUDIES} offers")
+        return {each[1]: each[2] for each in found if each}
+
+    @property
+    def _shown(self) -> str:
+        return f"{redacted(self.location).rstrip('/')}/{self.site}"
+
+    def _read(self, name: str) -> bytes | None:
+        try:
+            if self.location.startswith(_WEB):
+                content = self._download(name)
+            elif "://" in self.location:
+                content = _in_store(self.location, f"{self.site}/{name}")
+            else:
+                content = self._from_folder(name)
+        except (OSError, httpx.HTTPError, httpx.InvalidURL) as error:
+            why = getattr(error, "strerror", None) or redacted(str(error)) or type(error).__name__
+            raise InboxError(f"{self._shown}/{name} cannot be read: {why}") from error
+        if content is not None and len(content) > MAX_BYTES:
+            raise OfferError(TOO_LARGE)
+        return content
+
+    def _from_folder(self, name: str) -> bytes | None:
+        if not Path(self.location).is_dir():
+            raise InboxError(f"there is no folder {self.location}; mount it, or wait for the first offer")
+        # Reading anything else, such as a pipe, could block.
+        if not (file := Path(self.location, self.site, name)).is_file():
+            return None
+        with file.open("rb") as opened:
+            return opened.read(MAX_BYTES + 1)
+
+    def _download(self, name: str) -> bytes | None:
+        base = httpx.URL(self.location)
+        # The raw path, because %2F is not a slash.
+        path, mark, query = base.raw_path.partition(b"?")
+        url = base.copy_with(raw_path=path.rstrip(b"/") + f"/{self.site}/{name}".encode() + mark + query)
+        content, deadline = bytearray(), time.monotonic() + _DOWNLOAD_SECONDS
+        headers = {"Accept-Encoding": "identity", "Cache-Control": "no-cache"}
+        # Redirects are not followed: the inbox must not choose what is requested from inside the site's network.
+        with httpx.stream("GET", url, headers=headers, timeout=_SILENCE_SECONDS) as response:
+            if response.status_code == httpx.codes.NOT_FOUND:
+                return None
+            if response.status_code == httpx.codes.FORBIDDEN:
+                raise _ForbiddenError("the server answers with status 403, as S3 also does before the first offer")
+            if response.status_code != httpx.codes.OK:
+                raise OSError(f"the server answers with status {response.status_code}")
+            for chunk in response.iter_raw():
+                content += chunk
+                if len(content) > MAX_BYTES:
+                    break
+                if time.monotonic() > deadline:
+                    raise OSError(f"the download takes more than {_DOWNLOAD_SECONDS} s")
+        return bytes(content)
+
+    def _write(self, name: str, content: bytes, *, only_new: bool = False) -> None:
+        try:
+            if "://" in self.location:
+                _in_store(self.location, f"{self.site}/{name}", content, only_new=only_new)
+                return
+            Path(self.location, self.site).mkdir(exist_ok=True)
+            with replacing(Path(self.location, self.site, name)) as file:
+                file.write(content)
+        except OSError as error:
+            raise InboxError(f"{self._shown}/{name} cannot be written: {error.strerror or error}") from error
+
+
+def _in_store(url: str, name: str, content: bytes | None = None, *, only_new: bool = False) -> bytes | None:
+    """Write an object, or without `content` read it. Credentials come from the environment. Raises OSError."""
+    if problem := lacking("output", "obstore"):
+        raise OSError(f"an object store {problem}")
+    from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
+    from obstore.store import from_url
+
+    try:
+        store = from_url(url, client_options=None if url.startswith("file:") else {"allow_http": True})
+        if content is None:
+            return bytes(store.get(name).bytes())
+        store.put(name, content, mode="create" if only_new else "overwrite")
+    except AlreadyExistsError:
+        return None
+    except PermissionDeniedError as error:
+        raise _ForbiddenError("access is denied; on S3, the key needs s3:GetObject and s3:PutObject") from error
+    except FileNotFoundError:
+        if content is not None:
+            raise
+    except (BaseError, ValueError) as error:
+        raise OSError(redacted(str(error).partition("\n")[0])) from error
+    return None

@@ -1,0 +1,184 @@
+"""An offer: the terms, the code and the bundle of a study for one site, encrypted for it and signed.
+
+    file = header | AES-256-GCM(JSON, authenticating the header) | Ed25519 signature of all that comes before
+    header = format line | coordinator's key | site's key | an X25519 key for this file alone
+
+The AES key is HKDF-SHA256 of the X25519 secret and the header. It is used once, so the nonce is constant.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Annotated
+
+from cryptography.exceptions import InvalidSignature, InvalidTag
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from pydantic import AwareDatetime, ConfigDict, Field, StringConstraints, ValidationError
+
+from metisfl.script_command import ENTRYPOINT as SCRIPT
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.fields import GroupName, SpecModel
+from metisfl.spec.studies import ENTRYPOINT as BUILT_IN
+from metisfl_driver.bundle import Bundle
+from metisfl_site.offers import OfferError
+from metisfl_site.offers.format.code import files_of
+from metisfl_site.offers.format.statement import Statement
+
+MAX_BYTES = 4_000_000
+TOO_LARGE = f"it is larger than {MAX_BYTES // 1_000_000} MB"
+SHORT_DIGEST = 8
+"""The number of hexadecimal digits that a steward types."""
+
+_FORMAT = b"metisfl-offer 1\n"
+_KEY, _SIGNATURE = 32, 64
+_HEADER = len(_FORMAT) + 3 * _KEY
+_NONCE = bytes(12)
+_CLOCK_ERROR = timedelta(days=1)
+
+
+def study_id(name: str, federation_uid: str) -> str:
+    """Tells apart the runs of federations with the same name."""
+    return f"{name}.{hashlib.sha256(federation_uid.encode()).hexdigest()[:8]}"
+
+
+class Withdrawal(SpecModel):
+    """Takes the place of a study's offer in the inbox."""
+
+    withdrawn: Annotated[str, StringConstraints(pattern=r"^[-a-z0-9]{1,63}\.[0-9a-f]{8}$")]
+    """The id of the study."""
+
+    site: GroupName
+    issued: AwareDatetime
+
+    @property
+    def study_id(self) -> str:
+        return self.withdrawn
+
+    def check(self, site: str, study: str, now: datetime) -> None:
+        """Raises OfferError unless it is for this site and this study, which is a name or an id."""
+        if site != self.site or study not in (self.study_id, self.study_id.partition(".")[0]):
+            raise OfferError(f"it withdraws the study {self.study_id} from the site {self.site}")
+        _check_date(self.issued, now)
+
+
+class Offer(SpecModel):
+    model_config = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
+
+    site: GroupName
+    issued: AwareDatetime
+    expires: AwareDatetime
+    """After this time, the study can neither be approved nor begin."""
+
+    terms: StudyTerms
+    requirements: Annotated[list[Annotated[str, StringConstraints(max_length=1000)]], Field(max_length=1000)]
+    archive: bytes
+    bundle: Bundle
+    statement: Statement | None = None
+    """Release 0.3.0 refuses an offer that has one."""
+
+    @property
+    def study_id(self) -> str:
+        return study_id(self.terms.study, self.terms.federation_uid)
+
+    @cached_property
+    def files(self) -> dict[str, bytes]:
+        """Raises OfferError."""
+        return files_of(self.archive)
+
+    @property
+    def is_built_in(self) -> bool:
+        """Whether the study runs only MetisFL's own statistics and analyses. Raises OfferError."""
+        is_custom = any(each.entrypoint for each in self.terms.analyses or ())
+        return self.terms.entrypoint == BUILT_IN and not self.files and not is_custom
+
+    @cached_property
+    def digest(self) -> str:
+        """What a steward approves: code, terms and statement, but not dates or certificates, which are renewed."""
+        # Without defaults, so that it stays the same when a later release adds a field.
+        terms = self.terms.model_dump(mode="json", by_alias=True, exclude_defaults=True)
+        stated = [self.statement.model_dump(by_alias=True, exclude_none=True)] if self.statement else []
+        return _digest([terms, self._file_digests, *stated])
+
+    @property
+    def code_digest(self) -> str:
+        """Of the files, or of the class and the analyses if the study only uses what sites have installed."""
+        analyses = [each.model_dump(mode="json", exclude_defaults=True) for each in self.terms.analyses or ()]
+        return _digest(self._file_digests or [self.terms.entrypoint, analyses])
+
+    @property
+    def _file_digests(self) -> dict[str, str]:
+        return {name: hashlib.sha256(content).hexdigest() for name, content in self.files.items()}
+
+    @property
+    def short_digest(self) -> str:
+        return self.digest[:SHORT_DIGEST]
+
+    def check(self, site: str, study: str, now: datetime) -> None:
+        """Raises OfferError unless it is a current offer of this study for this site, with acceptable code."""
+        spec = self.bundle.spec
+        if site != self.site or site != spec.group:
+            raise OfferError(f"it is for the site {self.site}, and this is {site}")
+        if study not in (self.terms.study, self.study_id) or self.terms.study != spec.federation:
+            raise OfferError(f"it is the offer of another study, {self.terms.study}")
+        if self.expires <= now:
+            raise OfferError(f"it expired on {self.expires:%Y-%m-%d}; ask the coordinator to offer the study again")
+        _check_date(self.issued, now)
+        if spec.tls is None:
+            raise OfferError("its federation does not use TLS, so anyone could act as its controller")
+        files, script = files_of(self.archive), self.terms.script
+        if script is not None and (script.file not in files or self.terms.entrypoint != SCRIPT):
+            raise OfferError("its script is not one of its files, or it also names a class")
+
+
+def _digest(content: object) -> str:
+    return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
+
+
+def _check_date(issued: datetime, now: datetime) -> None:
+    if issued > now + _CLOCK_ERROR:
+        raise OfferError(f"it is dated {issued:%Y-%m-%d}; check this machine's clock and the coordinator's")
+
+
+def seal(offer: Offer | Withdrawal, coordinator: Ed25519PrivateKey, site: X25519PublicKey) -> bytes:
+    once = X25519PrivateKey.generate()
+    keys = (coordinator.public_key(), site, once.public_key())
+    header = _FORMAT + b"".join(key.public_bytes_raw() for key in keys)
+    content = offer.model_dump_json(by_alias=True, exclude_none=True).encode()
+    signed = header + _cipher(once.exchange(site), header).encrypt(_NONCE, content, header)
+    return signed + coordinator.sign(signed)
+
+
+def unseal(sealed: bytes, coordinator: Ed25519PublicKey, site: X25519PrivateKey) -> Offer | Withdrawal:
+    """Nothing is decrypted or parsed before the signature has been verified. Raises OfferError."""
+    if len(sealed) > MAX_BYTES:
+        raise OfferError(TOO_LARGE)
+    if not sealed.startswith(_FORMAT) or len(sealed) < _HEADER + _SIGNATURE:
+        raise OfferError("it is damaged, or has the format of a later release")
+    header, signed = sealed[:_HEADER], sealed[:-_SIGNATURE]
+    signer, recipient, once = (header[start : start + _KEY] for start in range(len(_FORMAT), _HEADER, _KEY))
+    if signer != coordinator.public_bytes_raw():
+        raise OfferError("it is not signed with the key in spec.coordinator")
+    try:
+        coordinator.verify(sealed[-_SIGNATURE:], signed)
+        if recipient != site.public_key().public_bytes_raw():
+            raise OfferError("it is encrypted for another site's key")
+        cipher = _cipher(site.exchange(X25519PublicKey.from_public_bytes(once)), header)
+        content = cipher.decrypt(_NONCE, signed[_HEADER:], header)
+    except (InvalidSignature, InvalidTag, ValueError) as error:
+        raise OfferError("it is damaged, or was changed after it was signed") from error
+    try:
+        return (Withdrawal if content.startswith(b'{"withdrawn":') else Offer).model_validate_json(content)
+    except ValidationError as error:
+        field = ".".join(map(str, error.errors()[0]["loc"]))
+        raise OfferError(f"this release does not understand its field {field[:80]!r}; upgrade this site") from error
+
+
+def _cipher(secret: bytes, header: bytes) -> AESGCM:
+    return AESGCM(HKDF(hashes.SHA256(), 32, None, header).derive(secret))

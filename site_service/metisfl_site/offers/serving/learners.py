@@ -1,0 +1,244 @@
+"""The `metisfl join` of one study: how it is started, stopped, and what its end means."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import shutil
+import signal
+import sys
+import time
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from metisfl.exits import LearnerExit
+from metisfl.host.files import write_private, write_text
+from metisfl.sites.outcome import LEAVING_FILE, OUTCOME_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome, read_outcome
+from metisfl.spec.reading.documents import yaml_text
+from metisfl.variables import LearnerVariable
+from metisfl_driver.bundle import write_bundle
+from metisfl_driver.local.processes.group import Launch, ProcessGroup, last_lines
+from metisfl_driver.local.processes.restarts import signal_name
+from metisfl_site.confinement.ledger_server import protect_ledger
+from metisfl_site.offers import OfferError, allowed_columns, confining, working_folder
+from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format.offer import Offer
+from metisfl_site.offers.records import record_of
+from metisfl_site.offers.review import policy_file
+from metisfl_site.offers.settings import Site
+from metisfl_site.offers.studies import State, Study
+from metisfl_site.offers.text.summary import escaped
+
+LOG = "learner.log"
+
+_log = logging.getLogger(__name__)
+
+_CONFINEMENT = "confinement.json"
+_EMPTY = "empty"
+"""The current folder of the processes that stay outside the confinement."""
+
+_GRACE_SECONDS = 20
+_SHOWN_BYTES = 1 << 18
+"""How much of a learner's output is copied at once, so that the service stays responsive."""
+
+_STATES = {JoinOutcome.COMPLETE: State.ENDED, JoinOutcome.FAILED: State.FAILED, JoinOutcome.REFUSED: State.REFUSED}
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Everything with which a learner starts, besides its code. It is started again when this changes."""
+
+    command: tuple[str, ...]
+    policy: str | None
+    """None if no code runs, and the controller is only told that the site takes no part."""
+
+    records: Path | None
+    """It must exist before a launcher mounts it."""
+
+    reason: str | None = "Paused"
+    """What the controller hears if the learner is stopped without another reason. None: the site declines."""
+
+    confinement: str | None = None
+    """A `Confinement` as JSON."""
+
+    @classmethod
+    def to_join(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
+        """Raises OfferError and OSError."""
+        offer, terms, place = study.offer, study.offer.terms, folder.workplace(study.key)
+        if (dataset := site.spec.datasets.get(terms.dataset)) is None:
+            raise OfferError(f"site.yaml has no data set {terms.dataset}")
+        parameters = folder.parameters(dataset)
+        options = [f"--policy={place / 'policy.yaml'}", f"--output={place}"]
+        records = record_of(folder, site, terms.dataset).folder
+        has_copy = allowed_columns.of_study(site, offer) is not None
+        if has_copy:
+            options.append(f"--copy-columns={place / allowed_columns.FOLDER}")
+        confinement = None
+        if site.spec.confines:
+            given = confining.of_study(folder, site, dataset, place, has_copy=has_copy)
+            confinement = given.model_dump_json(by_alias=True)
+            options.append(f"--confinement={place / _CONFINEMENT}")
+        else:
+            options += [f"--parameters={name}={value}" for name, value in parameters.items()]
+        if terms.scheme.facts.encrypted and dataset.model_key:
+            options.append(f"--key={folder.root / dataset.model_key}")
+        if terms.scheme.facts.masked and (identity := dataset.identity):
+            options += [f"--identity={folder.root / identity.key}", f"--peers={folder.root / identity.peers}"]
+        flags = {
+            "--share-errors": dataset.share_errors,
+            "--no-report": not dataset.share_metrics,
+            "--no-sums": not dataset.share_sums,
+        }
+        options += [flag for flag, given in flags.items() if given]
+        if terms.script is None:
+            options.append(f"--entrypoint={terms.entrypoint}")
+        else:
+            options += ["--", *_script_launcher(site), f"./{terms.script.file}", *terms.script.arguments]
+        paths = {"{study}": str(place), "{records}": str(records), "{data}": parameters.get("data", "")}
+        launcher = site.spec.launcher
+        for placeholder, path in paths.items():
+            if not path and any(placeholder in word for word in launcher):
+                raise OfferError(f"spec.launcher has {placeholder}, and data set {terms.dataset} no such parameter")
+            launcher = [word.replace(placeholder, path) for word in launcher]
+        # A launcher need not pass variables on, and a learner with other records would begin its limits anew.
+        variables = ("env", f"{LearnerVariable.BUDGET_DIR}={records}", "PYTHONDONTWRITEBYTECODE=1")
+        command = (*launcher, *variables, *_join(place), *options)
+        return cls(command, policy_file(folder, site, offer), records, confinement=confinement)
+
+    @classmethod
+    def to_tell(cls, folder: SiteFolder, site: Site, study: Study) -> Plan:
+        declines = study.decision is not None and study.decision.state is State.DECLINED
+        place, options, confinement = folder.workplace(study.key), ["--decline"], None
+        if site.spec.confines:  # No code runs, but it may have left links in the state directory.
+            confinement = confining.without_data(folder, site).model_dump_json(by_alias=True)
+            options.append(f"--confinement={place / _CONFINEMENT}")
+        return cls((*_join(place), *options), None, None, None if declines else "Left", confinement)
+
+
+def _script_launcher(site: Site) -> list[str]:
+    """A program of the service's own installation comes first, because a service has no activated environment."""
+    program, *arguments = site.spec.script_launcher
+    return [shutil.which(program, path=Path(sys.executable).parent) or program, *arguments]
+
+
+def _join(place: Path) -> tuple[str, ...]:
+    # With -P, the study's files cannot replace modules of the command line.
+    return (sys.executable, "-P", "-m", "metisfl", "join", str(place / "bundle.yaml"), f"--state-dir={place / 'state'}")
+
+
+@dataclass(frozen=True)
+class Ending:
+    """`state`: None if the study has not ended. `lasting`: another attempt would probably end alike."""
+
+    state: State | None
+    message: str
+    lasting: bool = True
+
+    @property
+    def has_told(self) -> bool:
+        return self.message == TOLD
+
+
+class Learner:
+    """A running `metisfl join`. Its processes end with this one, even if that is killed."""
+
+    def __init__(self, place: Path, offer: Offer, plan: Plan) -> None:
+        """Raises OSError."""
+        self.plan = plan
+        self._state_dir = place / "state"
+        self._deadline: float | None = None
+        self._prepare(place, offer)
+        environment = {name: value for name, value in os.environ.items() if name != LearnerVariable.PARK_AFTER_STOP}
+        directory = None if plan.policy is None else place / working_folder.WORK
+        if plan.confinement is not None:
+            # A launcher, or an empty entry of PYTHONPATH or LD_LIBRARY_PATH, loads files from the current folder.
+            (directory := place / _EMPTY).mkdir(exist_ok=True)
+        with ExitStack() as stack:
+            stack.callback(shutil.rmtree, place / allowed_columns.FOLDER, ignore_errors=True)
+            # In a pod, people look for the output in `kubectl logs`.
+            in_pod = LearnerVariable.POD_NAME in os.environ
+            self._output = stack.enter_context((place / LOG).open("a+b")) if in_pod else None
+            group = stack.enter_context(ProcessGroup(place))
+            self._process = group.start(Launch(Path(LOG).stem, plan.command, environment, directory=directory))
+            self._group = os.getpgid(self._process.pid)
+            self._stack = stack.pop_all()
+
+    def _prepare(self, place: Path, offer: Offer) -> None:
+        # Confined code can write here, and must not direct this process to files outside.
+        for path in (self._state_dir, place / LOG):
+            if path.is_symlink():
+                path.unlink()
+        self._state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for name in (OUTCOME_FILE, LEAVING_FILE):
+            (self._state_dir / name).unlink(missing_ok=True)
+        if self.plan.reason:
+            write_text(self._state_dir / LEAVING_FILE, self.plan.reason)
+        write_bundle(place / "bundle.yaml", offer.bundle)
+        working_folder.remove(place / allowed_columns.FOLDER)
+        if self.plan.records is not None:
+            self.plan.records.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if self.plan.policy is not None:
+            write_private(place / "policy.yaml", yaml_text(json.loads(self.plan.policy)).encode())
+            working_folder.prepare(place, offer.files)
+        if self.plan.confinement is not None:
+            protect_ledger(self._state_dir)
+            write_private(place / _CONFINEMENT, self.plan.confinement.encode())
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._deadline is not None
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the controller has not answered the last attempts, also those of an earlier process."""
+        return os.path.lexists(self._state_dir / UNREACHABLE_FILE)
+
+    def stop(self, reason: str | None = None) -> None:
+        """`reason`: for the controller, in place of the plan's. Does not wait."""
+        if self._deadline is None:
+            self._deadline = time.monotonic() + _GRACE_SECONDS
+            with suppress(OSError):
+                if reason and not self._state_dir.is_symlink():
+                    write_text(self._state_dir / LEAVING_FILE, reason)
+            # The whole group, because a launcher may not pass signals on.
+            with suppress(OSError):
+                os.killpg(self._group, signal.SIGTERM)
+
+    def ending(self) -> Ending | None:
+        """None while it runs. Afterwards, none of its processes is left."""
+        status = self._process.exit_code()
+        self._show_output()
+        if self._deadline is None or time.monotonic() < self._deadline:
+            # A launcher may end at once, while the learner still tells the controller that it leaves.
+            behind_launcher = self.is_stopping and self.plan.policy is not None and self.plan.command[0] != "env"
+            if status is None or (behind_launcher and self._outcome() is None):
+                return None
+        self._stack.close()
+        outcome, message = self._outcome() or (JoinOutcome.ERROR, self._cause(status))
+        _log.info("%s: the learner has ended with exit status %s", self._state_dir.parent.name, status)
+        if outcome in _STATES:
+            return Ending(_STATES[outcome], message)
+        if status is None or status <= 0:
+            return Ending(None, message, lasting=status != 0)
+        meaning = LearnerExit(status)
+        if meaning is LearnerExit.UNREACHABLE:
+            return Ending(None, message, lasting=False)
+        return Ending(None if meaning.temporary or meaning is LearnerExit.UNEXPECTED else State.FAILED, message)
+
+    def _show_output(self) -> None:
+        with suppress(OSError):
+            for line in self._output.read(_SHOWN_BYTES).splitlines() if self._output else ():
+                _log.info("%s| %s", self._state_dir.parent.name, escaped(line.decode(errors="replace")))
+
+    def _cause(self, status: int | None) -> str:
+        """Why a learner has ended without saying so. A launcher reports the signal N as the status 128 + N."""
+        if status is None or 0 <= status <= 128 or status >= 128 + signal.NSIG:
+            return "".join(last_lines(self._process.log, 1))
+        number = -status if status < 0 else status - 128
+        advice = ", probably for lack of memory; raise the site's memory limit" if number == signal.SIGKILL else ""
+        return f"the learner was killed by {signal_name(number)}{advice}"
+
+    def _outcome(self) -> tuple[JoinOutcome, str] | None:
+        return read_outcome(self._state_dir / OUTCOME_FILE)

@@ -1,0 +1,101 @@
+"""Gives the journal's events to the command in `spec.notify`: in order, and each at least once."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+
+from metisfl.host.files import write_private
+from metisfl.sites.budget_file import RecordError
+from metisfl.sites.row_history import RowHistory
+from metisfl_site.offers import OfferError
+from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format.offer import SHORT_DIGEST
+from metisfl_site.offers.journal import DECISIONS, Entry, Event
+from metisfl_site.offers.records import record_of
+from metisfl_site.offers.settings import Site
+
+_SECONDS = 30
+_ANSWERS = (*DECISIONS, Event.WAITING, Event.WITHDRAWN)
+_TEXTS = {
+    Event.WAITING: "the study {} waits for a decision; read it with: metisfl site show {}",
+    Event.APPROVED: "the study {} was approved automatically; see: metisfl site show {}",
+    Event.WITHDRAWN: "the coordinator has withdrawn the study {}",
+    Event.DATA_CHANGED: "the data of the study {} has changed, and its results may rest on the earlier data",
+    Event.ENDED: "the study {} has ended",
+    Event.FAILED: "the study {} has failed; see: metisfl site show {}",
+    Event.REFUSED: "the study {} was refused by the policy or the controller; see: metisfl site show {}",
+}
+
+
+def notice(site: str, entry: Entry, later: Sequence[Entry]) -> dict[str, str] | None:
+    """None for what a person has done, and for an offer that no longer waits. It has no free text of a study."""
+    if entry.kind is Event.APPROVED and not (entry.by and entry.by.automatic):
+        return None
+    if entry.kind is Event.WAITING and any(each.study == entry.study and each.kind in _ANSWERS for each in later):
+        return None
+    if not (text := entry.text or _TEXTS.get(entry.kind, "").format(entry.name, entry.study)):
+        return None
+    about = {"study": entry.name, "id": entry.study, "digest": entry.offer[:SHORT_DIGEST]} if entry.study else {}
+    when = {"time": entry.at.isoformat(timespec="seconds")} if entry.at else {}
+    return {"event": entry.kind, "site": site, "dataset": entry.dataset, **about, **when, "text": f"{site}: {text}"}
+
+
+def similar_rows(folder: SiteFolder, site: Site, dataset: str) -> Iterator[Entry]:
+    """One entry for each time that a study has used, or asked for, nearly the rows of another analysis. The names of
+    analyses are free text, and only `site show` has them. Raises OfferError."""
+    try:
+        history = RowHistory.read(record_of(folder, site, dataset)) or RowHistory()
+    except RecordError as error:
+        raise OfferError(str(error)) from error
+    offered = {study.name for study in folder.studies()[0]} if history.notices else set()
+    for time, name, outcome in ((each.time, each.study, each.outcome) for each in history.notices):
+        # `metisfl join` shares the record, and there the controller chooses any name.
+        study, see = (f"the study {name}", f"site show {name}") if name in offered else ("a study", "ledger")
+        text = f"{study} has nearly the rows of another analysis of {dataset}, and was {outcome}; see: metisfl {see}"
+        key = f"{dataset} similar rows of {study} {outcome} {time}"
+        yield Entry(kind=Event.SIMILAR_ROWS, key=key, at=datetime.fromisoformat(time), dataset=dataset, text=text)
+
+
+def deliver(folder: SiteFolder, site: Site) -> None:
+    """Raises OfferError if the command fails, and OSError. The next call then begins with the same event. All keys are
+    kept, because a journal that was restored or begun anew gets its entries back in another order."""
+    file, entries, told = folder.root / "notified", folder.entries(), set[str]()
+    with suppress(FileNotFoundError):
+        told = set(file.read_text(encoding="utf-8", errors="replace").splitlines())
+    for number, entry in enumerate(entries):
+        if entry.key in told:
+            continue
+        # Written first, so that a full disk does not make the command run again and again.
+        write_private(file, "\n".join(sorted(told)).encode())
+        if site.spec.notify and (event := notice(site.metadata.name, entry, entries[number + 1 :])):
+            send(site.spec.notify, event, folder)
+        told.add(entry.key)
+        write_private(file, "\n".join(sorted(told)).encode())
+
+
+def send(command: Sequence[str], event: dict[str, str], folder: SiteFolder) -> None:
+    """Give one event to the command. Raises OfferError and OSError."""
+    # A file instead of a pipe, which a program that the command leaves behind would keep open.
+    with tempfile.TemporaryFile() as output:
+        try:
+            done = subprocess.run(
+                command,
+                input=f"{json.dumps(event)}\n".encode(),
+                stdout=output,
+                stderr=output,
+                cwd=folder.root,
+                timeout=_SECONDS,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            # The text of the exception has the command, which may contain a token.
+            raise OfferError(f"{command[0]} has not ended within {_SECONDS} s; it will be tried again") from None
+        if done.returncode:
+            output.seek(0)
+            said = " ".join(output.read(300).decode(errors="replace").split())
+            raise OfferError(f"{command[0]} has ended with status {done.returncode} ({said}); it will be tried again")

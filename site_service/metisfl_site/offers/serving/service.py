@@ -1,0 +1,445 @@
+"""`metisfl site serve`: polls the inbox, and keeps one learner running for each approved study."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from metisfl.backoff import Backoff
+from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
+from metisfl_site.confinement.supervisor import NO_RANKS
+from metisfl_site.offers import OfferError, confining, journal, limits, records, review, row_sets, weakening
+from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.serving import changed_columns, notices
+from metisfl_site.offers.serving.data_watch import DataWatch
+from metisfl_site.offers.serving.learners import Ending, Learner, Plan
+from metisfl_site.offers.serving.problems import Problems
+from metisfl_site.offers.settings import ApprovalMode, Site
+from metisfl_site.offers.studies import REJECTED, Decider, Progress, State, Study, Work
+from metisfl_site.offers.text.summary import escaped
+
+_log = logging.getLogger(__name__)
+
+_TICK_SECONDS = 0.5
+_RETRIES = Backoff(first=2.0, longest=300.0)
+_MAX_ATTEMPTS = 5
+_STEADY_SECONDS = 600
+"""A learner that has run for this long begins its attempts anew."""
+
+_MAX_MESSAGE = 500
+_TURN_SECONDS = 20
+"""How long a learner whose controller does not answer keeps a place that another study waits for."""
+
+_SILENT_SECONDS = 3600
+"""How long a controller may be unreachable, as it is during a restart, before the steward is told."""
+
+
+class _Started(NamedTuple):
+    learner: Learner
+    study: Study
+    at: float
+    data: str
+    """The identity of the data at that time."""
+
+    @property
+    def work(self) -> Work:
+        return Work.TELL if self.learner.plan.policy is None else Work.LEARN
+
+
+class Service:
+    """All that must survive this process is in the site's folder."""
+
+    def __init__(self, folder: SiteFolder) -> None:
+        """Raises OfferError and OSError."""
+        self._folder = folder
+        self._site = _checked(folder, folder.settings())
+        self._settings_read = folder.settings_file.stat().st_mtime_ns
+        self._has_valid_settings = True
+        self._problems, self._data = Problems(folder), DataWatch(folder)
+        self._studies: dict[str, tuple[object, Study]] = {}
+        self._learners: dict[str, _Started] = {}
+        self._unwritten: dict[str, Progress] = {}
+        self._recorded: dict[str, object] = {}
+        self._answered: dict[str, float] = {}
+        """When each study's learner was started or last had contact."""
+        self._failures: Counter[object] = Counter()
+        self._not_before: dict[object, float] = {}
+        self._reviewed: set[tuple[str, int]] = set()
+        self._said: dict[str, str] = {}
+        self._compared: object = None
+        file, fingerprint = folder.publish(self._site)
+        _log.info("serving %s; the coordinator needs %s, key %s", self._site.metadata.name, file, fingerprint)
+
+    def run(self, stop: threading.Event) -> None:
+        """Returns after `stop` is set and all learners have ended."""
+        # In a thread, so that a slow inbox does not delay the steward's commands.
+        threading.Thread(target=self._poll, args=(stop,), daemon=True).start()
+        while not stop.is_set():
+            self.step()
+            time.sleep(_TICK_SECONDS)
+        for running in self._learners.values():
+            running.learner.stop()
+        while self._learners:
+            time.sleep(_TICK_SECONDS / 5)
+            for name in list(self._learners):
+                with self._reporting(f"study {name}"):
+                    self._collect(name)
+
+    def step(self) -> None:
+        """Bring the learners in line with the files."""
+        with self._reporting("site.yaml"):
+            self._read_settings()
+        with self._reporting(weakening.FILE):
+            self._compare_settings()
+        with self._reporting(records.FILE):
+            records.remember(self._folder, self._site)
+        studies, now = {}, datetime.now(UTC)
+        for key in {*self._folder.names(), *self._learners}:
+            with self._reporting(f"files of {key}"):
+                self._collect(key)
+                studies[key] = self._study(key)
+        for key in self._learners.keys() - studies.keys():
+            self._learners[key].learner.stop()
+        for study in sorted(studies.values(), key=self._turn):
+            self._say(
+                f"state of {study.key}", f"{study.key}: {study.state(now)} ({study.offer.short_digest})", logging.INFO
+            )
+            self._note_silence(study, now)
+            # Stopping comes first, because it must not depend on anything being written.
+            with self._reporting(f"study {study.key}"):
+                if study.key in self._learners:
+                    self._follow(study, now)
+                self._save(study.key)
+                if study.key not in self._learners:
+                    self._start_if_due(study, now)
+                    self._save(study.key)
+
+    def _turn(self, study: Study) -> tuple[float, datetime]:
+        """All sites begin with the oldest offer, so that their limits do not make studies wait for each other. Studies
+        whose controllers do not answer come last, and take turns."""
+        return self._answered.get(study.key, 1.0) if _is_unreachable(study) else 0.0, study.offer.issued
+
+    def _note_silence(self, study: Study, now: datetime) -> None:
+        subject = f"the controller of {study.key}"
+        if study.state(now) is State.UNREACHABLE:
+            self._problems.note(subject, "it does not answer", _SILENT_SECONDS)
+        else:
+            self._problems.clear(subject)
+
+    def _read_settings(self) -> None:
+        """While the file is invalid, running learners keep the last valid settings, and no other study starts."""
+        try:
+            changed = self._folder.settings_file.stat().st_mtime_ns
+            site = self._site if changed == self._settings_read else self._folder.settings()
+        except (OfferError, OSError):
+            self._has_valid_settings = False
+            raise
+        self._has_valid_settings = True
+        if site is not self._site:
+            self._site, self._settings_read = site, changed
+            self._folder.publish(site)
+            _log.info("site.yaml has changed")
+            _checked(self._folder, site)
+        # With a gap that is not accepted, the new settings still apply, so that no learner runs unconfined.
+        confining.check(site)
+
+    def _compare_settings(self) -> None:
+        """Tighter settings apply at once, also on a full disk. No learner starts before weaker ones are recorded."""
+        if self._compared is not self._site:
+            weakening.record(self._folder, self._site)
+            self._compared = self._site
+
+    def _study(self, key: str) -> Study:
+        changed = self._folder.changed_at(key)
+        if key not in self._studies or self._studies[key][0] != changed:
+            self._studies[key] = changed, self._folder.study(key)
+        study = self._studies[key][1]
+        return replace(study, progress=self._unwritten[key]) if key in self._unwritten else study
+
+    def _save(self, key: str) -> None:
+        """Write the progress, and bring the journal up to date. Raises OfferError and OSError."""
+        if key in self._unwritten:
+            self._folder.report(key, self._unwritten[key])
+            del self._unwritten[key]
+        if self._recorded.get(key) != (changed := self._folder.changed_at(key)):
+            self._folder.record(key)
+            self._recorded[key] = changed
+
+    def _follow(self, study: Study, now: datetime) -> None:
+        """Stop a learner that is outdated, or else report how it is doing."""
+        running = self._learners[study.key]
+        learner, started = running.learner, running.study
+        if study.work(now) is not running.work or study.in_force != started.in_force:
+            learner.stop(
+                "Left" if study.state(now) in (*REJECTED, State.WITHDRAWN) and running.work is Work.LEARN else None
+            )
+        elif running.work is Work.LEARN and not learner.is_stopping:
+            plan = None
+            with suppress(OfferError, OSError):
+                plan = Plan.to_join(self._folder, self._site, study)
+            # Another address or certificate matters to a learner that has not reached its controller.
+            if plan != learner.plan or study.offer.bundle != started.offer.bundle:
+                learner.stop()
+            elif self._data.identity(self._site, study) != running.data:
+                self._follow_data(running)
+            elif learner.is_cut_off:
+                self._report(study, State.UNREACHABLE)
+            else:
+                self._answered[study.key] = time.monotonic()
+                self._report(study, State.RUNNING)
+
+    def _follow_data(self, running: _Started) -> None:
+        """Stop a learner whose data has changed, so that the next one reads the data as it is."""
+        study = running.study
+        if self._data.can_be_written(self._site, study):
+            self._data.tell(study)
+            self._learners[study.key] = running._replace(data=self._data.identity(self._site, study))
+        else:
+            _log.info("%s: its data has changed, so its learner is started again", study.key)
+            running.learner.stop()
+
+    def _check_ready(self, study: Study) -> None:
+        """Raises OfferError and OSError while the study has to wait for its record or its data."""
+        dataset = study.offer.terms.dataset
+        if dataset in self._site.spec.datasets:
+            records.remember(self._folder, self._site)
+            records.record_of(self._folder, self._site, dataset)
+        if self._data.is_changing(self._site, study):
+            raise OfferError(f"it waits, because the data of {dataset} is being written or has disappeared")
+
+    def _start_if_due(self, study: Study, now: datetime) -> None:
+        work, progress = study.work(now), study.progress
+        if work is not Work.LEARN and progress and progress.state in (State.RUNNING, State.UNREACHABLE):
+            self._unwritten[study.key] = progress.model_copy(update={"state": State.APPROVED, "message": ""})
+        if work is None or time.monotonic() < self._not_before.get(_attempt(study), 0):
+            return
+        if work is Work.LEARN:
+            if not self._has_valid_settings:
+                self._report(study, _without_learner(study), "it waits, because site.yaml is invalid")
+                return
+            try:
+                self._check_ready(study)
+            except OfferError as error:
+                self._report(study, _without_learner(study), str(error))
+                raise
+        running = {key: each.learner for key, each in sorted(self._learners.items()) if each.work is Work.LEARN}
+        if work is Work.TELL or len(running) < self._site.spec.max_running:
+            self._start(study, work)
+            return
+        why = f"spec.maxRunning is reached; it waits for {' or '.join(running)} to end or be paused"
+        self._report(study, _without_learner(study), why)
+        silent = [key for key, each in running.items() if each.is_cut_off]
+        if not any(each.is_stopping for each in running.values()):
+            for key in [key for key in silent if time.monotonic() - self._answered[key] >= _TURN_SECONDS][:1]:
+                running[key].stop()
+
+    def _start(self, study: Study, work: Work) -> None:
+        folder, place = self._folder, self._folder.workplace(study.key)
+        try:
+            plan = (Plan.to_join if work is Work.LEARN else Plan.to_tell)(folder, self._site, study)
+            # In release 0.3.0, a study replaced another one of the same name.
+            if study.progress and study.progress.started_uid and not study.has_started:
+                if place.exists():
+                    place.rename(place.with_name(f"{study.key}.{study.progress.started_uid}.{int(time.time())}"))
+                self._report(study, State.APPROVED, uid="")
+            if work is Work.LEARN:
+                self._compare_settings()
+                if changed_columns.admit(folder, self._site, study):
+                    self._data.tell(study)
+                state = State.UNREACHABLE if _is_unreachable(study) else State.RUNNING
+                applied = confining.applied(self._site, study.offer.terms)
+                self._report(study, state, uid=study.offer.terms.federation_uid, confinement=applied)
+            self._save(study.key)
+            place.parent.mkdir(mode=0o700, exist_ok=True)
+            data = self._data.identity(self._site, study)
+            if work is Work.LEARN:
+                self._data.compare(self._site, study)
+            self._learners[study.key] = _Started(Learner(place, study.offer, plan), study, time.monotonic(), data)
+            self._answered[study.key] = time.monotonic()
+        except (OfferError, OSError) as error:
+            self._ended(study, work, Ending(State.FAILED, f"the learner cannot be started: {error}"))
+
+    def _collect(self, key: str) -> None:
+        if key not in self._learners or (ending := self._learners[key].learner.ending()) is None:
+            return
+        running = self._learners.pop(key)
+        study = running.study
+        if time.monotonic() - running.at > _STEADY_SECONDS:
+            del self._failures[_attempt(study)]
+        if not running.learner.is_stopping or ending.state is State.ENDED or ending.has_told:
+            self._ended(study, running.work, ending)
+        elif running.work is Work.LEARN:
+            self._report(study, State.UNREACHABLE if running.learner.is_cut_off else State.APPROVED)
+        with suppress(OfferError, OSError):  # The next step tries again, and says why it cannot.
+            self._save(key)
+            if running.work is Work.LEARN:
+                self._data.compare(self._site, study)
+
+    def _ended(self, study: Study, work: Work, ending: Ending) -> None:
+        assert study.decision is not None
+        attempt, state = _attempt(study), ending.state
+        if work is Work.TELL:
+            state = study.decision.state if ending.has_told else None
+        elif state is None and ending.lasting and self._failures[attempt] + 1 >= _MAX_ATTEMPTS:
+            state = State.FAILED
+        if state is None:
+            self._not_before[attempt] = time.monotonic() + _RETRIES.delay(self._failures[attempt])
+            self._failures[attempt] += ending.lasting or work is Work.TELL
+        _log.info("%s", escaped(f"{study.key}: {ending.message[:_MAX_MESSAGE]}"))
+        if work is Work.LEARN:
+            self._report(study, state or _without_learner(self._study(study.key)), ending.message)
+        elif state is not None:
+            self._report(study, state)
+
+    def _report(
+        self, study: Study, state: State, message: str = "", *, uid: str | None = None, confinement: str | None = None
+    ) -> None:
+        """`_save` writes it. `uid`: the federation whose learner uses the study's folder from now on."""
+        assert study.decision is not None
+        earlier = self._study(study.key).progress
+        lasts = earlier is not None and (earlier.decided, earlier.state) == (study.decision.at, state)
+        progress = Progress(
+            decided=study.decision.at,
+            state=state,
+            message=message[:_MAX_MESSAGE],
+            started_uid=uid if uid is not None else earlier.started_uid if earlier else "",
+            since=earlier.since if earlier and lasts else datetime.now(UTC),
+            issued=study.offer.issued,
+            confinements=None if uid == "" else _confinements(earlier, confinement),
+        )
+        if progress != earlier:
+            self._unwritten[study.key] = progress
+
+    # ---- the inbox and the steward
+
+    def _poll(self, stop: threading.Event) -> None:
+        """No error ends this, because the service would look well and never hear of a withdrawal again."""
+        refused: set[tuple[str, str]] = set()
+        site = self._site
+        while True:
+            if site is not self._site:
+                # New settings may accept an offer that was refused. No entry of an index has an empty checksum.
+                refused = {(study, "") for study, _ in refused}
+                site, self._reviewed = self._site, set()
+            self.fetch(refused)
+            with self._reporting("approvals and events", Exception):
+                self.attend()
+            if stop.wait(site.spec.poll_seconds):
+                return
+
+    def fetch(self, refused: set[tuple[str, str]]) -> None:
+        """Store the new offers. `refused`: see `SiteFolder.fetch`."""
+        earlier = {study for study, _ in refused}
+        with self._reporting("the inbox", Exception):
+            if problems := list(self._folder.fetch(self._site, refused)):
+                raise OfferError("; ".join(problems))
+        # An offer that was refused is not read again, but remains a problem until it is replaced.
+        present = {study for study, _ in refused}
+        for study in present:
+            self._problems.note(f"the offer of {study}", "it is refused")
+        for study in earlier - present:
+            self._problems.clear(f"the offer of {study}")
+
+    def attend(self) -> None:
+        """Approve known code, and tell the steward what has happened. This may take minutes."""
+        site = self._site
+        for key in self._folder.names() if site.spec.approval is ApprovalMode.KNOWN_CODE else ():
+            with self._reporting(f"approval of {key}"):
+                self._approve_if_known(key)
+        for dataset in site.spec.datasets:
+            with self._reporting(f"limits of {dataset}"):
+                if entries := list(limits.nearly_spent(self._folder, site, dataset, datetime.now(UTC))):
+                    self._folder.record(entries=entries)
+            with self._reporting(f"row sets of {dataset}"):
+                if entries := list(notices.similar_rows(self._folder, site, dataset)):
+                    self._folder.record(entries=entries)
+        with self._reporting("spec.notify"):
+            self._problems.deliver(site)
+            notices.deliver(self._folder, site)
+
+    def _approve_if_known(self, key: str) -> None:
+        if not self._has_valid_settings:
+            return
+        study, site = self._folder.study(key), self._site
+        if study.state(datetime.now(UTC)) is not State.WAITING or "approve" not in study.commands(datetime.now(UTC)):
+            return
+        # An offer that was found wanting is reviewed again when something has happened.
+        if (review_of := (study.offer.digest, len(self._folder.entries()))) in self._reviewed:
+            return
+        fits = self._is_known(study) and review.fits(self._folder, site, study)
+        fits = fits and not row_sets.preview(self._folder, site, study.offer).refused
+        # The comparisons take seconds, in which the steward may have edited site.yaml or revoked the code.
+        if self._folder.settings() != site or site.spec.approval is not ApprovalMode.KNOWN_CODE:
+            return
+        if fits and self._is_known(study):
+            self._folder.decide(key, "approve", study.offer.digest, Decider(automatic=True))
+            _log.info("%s is approved, because its code is known and its settings are within the policy", key)
+        self._reviewed.add(review_of)
+
+    def _is_known(self, study: Study) -> bool:
+        """A new offer must not undo a decision against the code or the name."""
+        offer, (studies, unreadable) = study.offer, self._folder.studies()
+        self._folder.record(*(each.key for each in studies))
+        entries = self._folder.entries()
+        paused = (each for each in studies if each.decision and each.decision.state is State.PAUSED)
+        held = (self._folder.decided(each) or each.offer for each in paused)
+        if unreadable or any(each.terms.study == study.name or each.code_digest == offer.code_digest for each in held):
+            return False
+        standing = journal.standing(self._folder.approved(), entries)
+        return not journal.is_objected_to(offer, entries) and review.is_known(offer, standing)
+
+    @contextmanager
+    def _reporting(self, subject: str, *more: type[Exception]) -> Iterator[None]:
+        """A problem with one study or file is logged once, becomes an event if it lasts, and stops nothing else."""
+        caught: tuple[type[Exception], ...] = (OfferError, OSError, *more)
+        try:
+            yield
+        except caught as error:
+            self._say(subject, f"{subject}: {error}", logging.WARNING)
+            self._problems.note(subject, str(error))
+        else:
+            self._problems.clear(subject)
+            self._said.pop(subject, None)
+
+    def _say(self, subject: str, line: str, level: int) -> None:
+        if self._said.get(subject) != line:
+            self._said[subject] = line
+            _log.log(level, "%s", escaped(line))
+
+
+def _checked(folder: SiteFolder, site: Site) -> Site:
+    """Raises OfferError if this machine cannot confine studies as the site requires."""
+    confining.check(site)
+    if site.spec.confines:
+        confining.remember_gaps(folder)
+        _log.info("studies are %s", confining.applied(site))
+        has_own_launcher = site.spec.script_launcher != ["python"]
+        if has_own_launcher and Gap.SCRIPT_NETWORK in confining.gaps() - {*site.spec.accepted_gaps}:
+            _log.warning("%s in spec.acceptedGaps", NO_RANKS)
+    return site
+
+
+def _confinements(earlier: Progress | None, new: str | None) -> list[str] | None:
+    before = (earlier.confinements or [NOT_CONFINED] * bool(earlier.started_uid)) if earlier else []
+    applied = list(dict.fromkeys([*before, *filter(None, [new])]))
+    return None if applied in ([], [NOT_CONFINED]) else applied
+
+
+def _attempt(study: Study) -> object:
+    """A new decision or a renewed offer is tried at once."""
+    return study.key, study.decision and study.decision.at, study.offer.issued
+
+
+def _is_unreachable(study: Study) -> bool:
+    return study.result is not None and study.result.state is State.UNREACHABLE
+
+
+def _without_learner(study: Study) -> State:
+    return State.UNREACHABLE if _is_unreachable(study) else State.APPROVED

@@ -1,0 +1,41 @@
+"""Finds a policy's columns among the headings of a site's table. `allowed_columns` starts it.
+
+Standard input: JSON with the arguments of `locate`. Standard output: its result as JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+
+from metisfl.spec.table import comparable
+from metisfl_learner.tables.cells import Request
+from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.files import open_sheet
+from metisfl_learner.tables.options import FileOptions
+from metisfl_learner.tables.reading import logged
+from metisfl_site.offers.table_jobs.site_copy import headings_of, ignore
+
+
+def locate(parameters: Mapping[str, str], columns: Sequence[str]) -> list[list[str]]:
+    """See `allowed_columns.locate`. Raises TableError and OSError."""
+    options = FileOptions().overridden_by(parameters)
+    headings = headings_of(columns, options)
+    sheet = open_sheet(parameters["data"], Request(headings, options, ignore, ignore, logged(ignore)))
+    names = defaultdict(list)
+    for name, heading in zip(columns, headings, strict=True):
+        names[comparable(heading)].append(name)
+    return [names[comparable(heading)] for heading in sheet.headings]
+
+
+def main() -> None:
+    try:
+        json.dump(locate(**json.load(sys.stdin)), sys.stdout)
+    except (TableError, OSError) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()

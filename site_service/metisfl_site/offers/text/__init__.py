@@ -1,0 +1,1 @@
+"""What a steward reads about an offer or an account, in a terminal or on a printed page."""

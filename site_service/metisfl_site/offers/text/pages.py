@@ -1,0 +1,317 @@
+"""Printable pages for readers who do not program: what one study asks, and the account of all studies. Pure.
+
+Markup is only made by `_tag`, which escapes all that it has not made itself. The pages run and load nothing.
+They quote no message of a learner and no cell of a table.
+"""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from metisfl.schemes import Scheme
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.noise import noise_of
+from metisfl.text import plural
+from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
+from metisfl_site.offers import limits
+from metisfl_site.offers.accounts import Account, StudyAccount, what, when, who
+from metisfl_site.offers.format.offer import SHORT_DIGEST, Offer
+from metisfl_site.offers.journal import Entry
+from metisfl_site.offers.settings import Dataset
+from metisfl_site.offers.studies import State
+from metisfl_site.offers.text import summary
+from metisfl_site.offers.text.reading import Reading
+
+_STYLE = """
+@page { margin: 12mm 14mm }
+body { font: 14px/1.4 system-ui, sans-serif; color: #111; background: #fff; max-width: 52em; margin: 2em auto;
+  padding: 0 1em; overflow-wrap: anywhere }
+h1 { font-size: 1.6em; margin: 0 } h2 { font-size: 1.2em; margin: 1.1em 0 .3em; border-bottom: 1px solid #888 }
+h3 { font-size: 1.05em; margin: 1em 0 .2em } h2, h3 { break-after: avoid } p, ul { margin: .3em 0 }
+table { border-collapse: collapse; width: 100%; margin: .3em 0 } tr { break-inside: avoid }
+th, td { text-align: left; vertical-align: top; padding: .12em .8em .12em 0; border-bottom: 1px solid #ddd }
+thead + tbody td { min-width: 6em } th { overflow-wrap: normal }
+td { overflow: hidden; unicode-bidi: plaintext } li { overflow-y: clip }
+tbody th { width: 9.5em; font-weight: 600 } small { color: #444 }
+@media print { body { font-size: 8.5pt; line-height: 1.2; margin: 0; padding: 0; max-width: none }
+  h2 { margin-top: .6em } th, td { padding-block: .06em } }
+"""
+_JOINER = re.compile(r"(?<=[\u0600-\u0dff])([\u200c\u200d])(?=[\u0600-\u0dff])")
+_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
+_STATES = {
+    State.WAITING: "It waits for this site's decision.",
+    State.EXPIRED: "The offer has expired, and the study cannot begin here.",
+    State.WITHDRAWN: "The coordinator has withdrawn it.",
+    State.APPROVED: "It is approved, and is not running at the moment.",
+    State.RUNNING: "It is approved, and is running.",
+    State.UNREACHABLE: "It is approved, but the coordinator's server does not answer.",
+    State.PAUSED: "This site has paused it.",
+    State.DECLINED: "This site has declined it.",
+    State.LEFT: "This site has left it. What was sent before cannot be taken back.",
+    State.REVOKED: "This site has revoked its approval. What was sent before cannot be taken back.",
+    State.ENDED: "It has ended.",
+    State.FAILED: "It has stopped because of an error.",
+    State.REFUSED: "It was stopped, because this site's rules or the coordinator's server refused something.",
+}
+_PROTECTION = {
+    Scheme.CLEAR: "The coordinator can read this site's contribution on its own.",
+    Scheme.MASKS: "They are masked: the coordinator can only read totals over {} or more participants.",
+    Scheme.CKKS: "They are encrypted: the coordinator cannot read them, and the sites read averages of {} or more.",
+    Scheme.SWARM: "They are encrypted: the coordinator cannot read them, but the sites that combine them can.",
+}
+_LIMITS = {
+    "maxTrainings": "Times that a model was trained",
+    "maxEvaluations": "Times that a model was tested",
+    "maxStatistics": "Times that columns were summarised",
+    "maxSums": "Queries answered for analyses",
+    limits.EPSILON: "Privacy budget (ε)",
+}
+_STATED = {"purpose": "Purpose", "investigator": "Investigator", "contact": "Contact", "ethics": "Ethics reference"}
+_TRUST = (
+    "This holds only if the study's program does what it says. An approved program can read whatever its account on "
+    "this computer can read, and can open connections of its own."
+)
+_TRUST_IF_CONFINED = (
+    "This holds only if the study's program does what it says. An approved program is confined, but it can read its "
+    "data set and could send its rows to the coordinator."
+)
+_TRUST_IN_REPORT = (
+    "This holds only if the study's program does what it says. A confined program could send rows of its data set "
+    "to the coordinator, and use the gaps that are named above. Any other program can read whatever its account on "
+    "this computer can read, and can open connections of its own."
+)
+_DIGEST = (
+    "A digest is a fingerprint of the program, the settings and the stated purpose. It changes if any of them does."
+)
+
+
+class _Markup(str):
+    __slots__ = ()
+
+
+def study_page(reading: Reading, now: datetime) -> str:
+    offer, site = reading.study.offer, reading.site.metadata.name
+    terms = offer.terms
+    problems = [f"It breaks a rule of this site: {each.summary}" for each in reading.conflicts]
+    problems += [f"The data do not fit: {each.summary}" for each in reading.lacking]
+    problems += [f"Software is missing: {each}" for each in reading.packages]
+    problems += [
+        f"Compared with earlier analyses: {each}" for each in (*reading.similar_rows, *reading.preview.lines())
+    ]
+    # A site's own parameters can contain passwords.
+    asked = summary.asked(offer, dict.fromkeys(reading.dataset.parameters, "…"))
+    return _page(
+        f"Study {reading.label}: what it asks of {site}",
+        now,
+        _tag(
+            "p",
+            _tag("strong", _STATES[reading.state]),
+            f" It was offered on {offer.issued:%Y-%m-%d}",
+            f", and can be approved until {offer.expires:%Y-%m-%d}." if reading.can_approve else ".",
+        ),
+        _tag("h2", "Who asks, and why"),
+        _facts(_stated(offer)),
+        _tag("p", _tag("small", "The coordinator has written and signed this. Nobody has checked it for you.")),
+        _tag("h2", "What is asked"),
+        _facts([("Task", _task(terms)), ("Data", _data(terms)), ("Program", _program(offer))]),
+        _tag("h2", "What would leave this site"),
+        _list(_leaving(terms, reading.dataset)),
+        _tag("p", summary.ONLY_BUILT_IN if offer.is_built_in else _trust(reading.gaps)),
+        _tag("h2", "What speaks against it"),
+        _list(problems) if problems else _tag("p", "No conflict with this site's rules, data or software was found."),
+        _tag("h2", "Decisions about this name or this program"),
+        _history(reading.decisions, named=True) if reading.decisions else _tag("p", "None so far."),
+        _tag("h2", "Details for technical staff"),
+        _facts([*_rows(asked), ("digest", offer.digest)]),
+        _tag("h3", "What is sent"),
+        _facts(_rows(summary.leaving(terms, reading.dataset))),
+        _tag("p", " ".join(reading.rights)),
+        _tag("p", _tag("small", _DIGEST)),
+    )
+
+
+def report_page(account: Account) -> str:
+    overview = [(each.label, each.study.offer.terms.dataset, each.state, each.has_sent) for each in account.studies]
+    left = [
+        (dataset, _LIMITS.get(limit.name, limit.name), limit.text, _remaining(limit))
+        for dataset, found in account.limits.items()
+        for limit in found
+    ]
+    weakened = [f"{when(entry)}: {entry.text}" for entry in account.weakened]
+    return _page(
+        f"Studies at {account.site.metadata.name}",
+        account.at,
+        *([_tag("h2", "This account is incomplete"), _list(account.problems)] if account.problems else []),
+        _tag("h2", "Overview"),
+        _table(("Study", "Data set", "State", "Was anything sent?"), overview)
+        if overview
+        else _tag("p", "No study has been offered."),
+        _tag("h2", "What remains of each limit"),
+        _tag("p", "This site's limits hold for a data set, over all studies together."),
+        _table(("Data set", "Limit", "Use", "Remaining"), left),
+        *([_tag("h2", "Limits that were weakened"), _list(weakened)] if weakened else []),
+        _tag("h2", "Who decided what, and what was sent"),
+        *(part for each in account.studies for part in _study(each)),
+        _tag("p", _tag("small", f"What was sent is taken from each study's ledger. {_TRUST_IN_REPORT} {_DIGEST}")),
+    )
+
+
+def _study(account: StudyAccount) -> Iterator[_Markup]:
+    """Each approved version is described, because the newest offer may never have run."""
+    yield _tag("h3", account.label)
+    yield _tag("p", _STATES[account.state])
+    for offer in account.approved or [account.study.offer]:
+        version = ("Approved digest" if account.approved else "Offered digest", offer.short_digest)
+        stated = [row for row in _stated(offer) if offer.statement or row[0] == "Purpose"]
+        protection = " ".join([*_contribution(offer.terms), *_metrics(offer.terms)])
+        yield _facts(
+            [
+                version,
+                *stated,
+                ("Task", _task(offer.terms)),
+                ("Data", _data(offer.terms)),
+                ("Asked to send", protection),
+            ]
+        )
+    yield _facts([("Was sent", "; ".join(account.sent) or "Nothing.")])
+    if account.study.has_started and (progress := account.study.progress) is not None:
+        yield _facts([("Has run", "; and ".join(progress.confinements or [NOT_CONFINED]))])
+    yield _history(account.entries, named=False)
+
+
+def _trust(gaps: Sequence[Gap] | None) -> str:
+    if gaps is None:
+        return _TRUST
+    return " ".join([_TRUST_IF_CONFINED, *(f"On this computer, it can also {gap.effect}." for gap in gaps)])
+
+
+def _remaining(limit: limits.Limit) -> str:
+    if limit.most is None:
+        return "–"
+    # Values of ε do not add up, so their difference is not what remains.
+    return (
+        f"{limit.share_left:.0%}" if limit.name == limits.EPSILON else f"{max(0, limit.most - (limit.used or 0)):.0f}"
+    )
+
+
+def _stated(offer: Offer) -> list[tuple[str, str]]:
+    stated = dict(offer.statement.rows()) if offer.statement else {}
+    return [(label, stated.get(name, "Not stated.")) for name, label in _STATED.items()]
+
+
+def _task(terms: StudyTerms) -> str:
+    if terms.analyses:
+        return f"Compute statistics together with other sites: {', '.join(each.name for each in terms.analyses)}."
+    target = f" that predicts “{terms.table.target}”" if terms.table and terms.table.target else ""
+    if terms.trains:
+        return f"Train a model{target} together with other sites, in up to {plural(terms.rounds, 'round')}."
+    return f"Test a model{target} on this site's data." if terms.kind.facts.has_model else "Summarise columns."
+
+
+def _data(terms: StudyTerms) -> str:
+    if terms.table is None:
+        return f"The data set “{terms.dataset}”. The study names no columns, so its program decides what it reads."
+    person = f" The column “{terms.table.person}” tells persons apart, and stays here." if terms.table.person else ""
+    derived = "".join(f" The column “{each.name}” is computed as {each.value}." for each in terms.derived or ())
+    where = f" Only rows are used where {terms.where}." if terms.where else ""
+    where += "".join(
+        f" “{each.name}” uses only rows where {each.where}." for each in terms.analyses or () if each.where
+    )
+    names = ", ".join(column.name for column in terms.table.columns)
+    return f"These columns of the data set “{terms.dataset}”: {names}.{person}{derived}{where}"
+
+
+def _program(offer: Offer) -> str:
+    if not offer.files:
+        return "Only software that is already installed at this site."
+    names = ", ".join(offer.files)
+    return f"{plural(len(offer.files), 'file')} from the coordinator, for somebody here to read: {names}."
+
+
+def _contribution(terms: StudyTerms) -> Iterator[str]:
+    protection = _PROTECTION[terms.scheme].format(terms.min_contributors)
+    if terms.analyses:
+        yield f"Exact counts and sums over rows. Some can describe few persons, or one. {protection}"
+        yield "The coordinator sees the exact totals, also those that results hide, and is trusted with them."
+    elif terms.trains:
+        yield f"Model updates: numbers learned from the data, which can reveal things about them. {protection}"
+        if terms.differential_privacy is None:
+            yield "No noise is added to hide single persons."
+        elif noise_of(terms.differential_privacy).facts.at_controller:
+            yield "The coordinator is trusted to add noise afterwards. It receives the updates without."
+        else:
+            yield f"Noise limits what they reveal (differential privacy, ε {terms.differential_privacy.epsilon})."
+            if colluders := terms.differential_privacy.colluders:
+                yield (
+                    "This site adds only a share of that noise. So ε holds only as long as the masks hide its updates, "
+                    f"with at most {plural(colluders, 'participant')} colluding with the coordinator."
+                )
+    if terms.has_statistics and terms.table is not None:
+        how = "with random noise" if terms.table.is_private else "exact"
+        yield f"Summaries of the columns, such as counts and averages ({how})."
+
+
+def _metrics(terms: StudyTerms) -> Iterator[str]:
+    if not terms.kind.facts.has_model:
+        return
+    measures = "Measures of how well the model does on this site's data"
+    if terms.differential_privacy is not None and terms.differential_privacy.private_evaluations:
+        yield f"{measures}, with random noise."
+    else:
+        yield f"{measures}. They are exact and not masked, and can show counts of a few persons."
+
+
+def _leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    yield "The rows themselves stay here. The number of rows is sent."
+    yield from _contribution(terms)
+    if dataset.policy.metrics != []:
+        yield from _metrics(terms)
+    if dataset.share_errors:
+        yield "The text of error messages, which can quote the data."
+
+
+def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:
+    rows = [(when(e), f"{e.name}: {what(e)}" if named else what(e), who(e), e.offer[:SHORT_DIGEST]) for e in entries]
+    return _table(("When", "What", "Who", "Digest"), rows)
+
+
+def _rows(lines: Iterable[str]) -> list[tuple[str, str]]:
+    """The labels and texts of the lines of `summary`."""
+    return [(line[: summary.LABEL_END].strip(), line[summary.LABEL_END :].strip()) for line in lines]
+
+
+def _facts(rows: Iterable[tuple[str, str]]) -> _Markup:
+    return _tag("table", _tag("tbody", *(_tag("tr", _tag("th", label), _tag("td", text)) for label, text in rows)))
+
+
+def _table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> _Markup:
+    head = _tag("thead", _tag("tr", *(_tag("th", each) for each in headings)))
+    return _tag("table", head, _tag("tbody", *(_tag("tr", *(_tag("td", cell) for cell in row)) for row in rows)))
+
+
+def _list(items: Iterable[str]) -> _Markup:
+    return _tag("ul", *(_tag("li", item) for item in items))
+
+
+def _tag(name: str, *content: str) -> _Markup:
+    inner = "".join(each if isinstance(each, _Markup) else _text(each) for each in content)
+    return _Markup(f"<{name}>{inner}</{name}>")
+
+
+def _text(text: str) -> str:
+    """Persian and Indic words have invisible joiners between their letters, which must not be spelt out."""
+    parts = _JOINER.split(text)
+    parts[::2] = map(summary.escaped, parts[::2])
+    return html.escape("".join(parts))
+
+
+def _page(title: str, now: datetime, *parts: _Markup) -> str:
+    head = (
+        '<meta charset="utf-8"><meta name="viewport" content="width=device-width">'
+        f'<meta http-equiv="Content-Security-Policy" content="{_POLICY}">{_tag("title", title)}<style>{_STYLE}</style>'
+    )
+    body = "\n".join([_tag("h1", title), _tag("p", _tag("small", f"As of {now:%Y-%m-%d %H:%M} UTC")), *parts])
+    return f'<!doctype html>\n<html lang="en"><head>{head}</head><body>\n{body}\n</body></html>\n'

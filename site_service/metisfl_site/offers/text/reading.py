@@ -1,0 +1,145 @@
+"""All that a steward reads about one study before deciding, and its form for a terminal."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from metisfl_site.confinement.gaps import NOT_CONFINED, Gap
+from metisfl_site.offers import OfferError, allowed_columns, confining, review, row_sets
+from metisfl_site.offers.accounts import decision_line
+from metisfl_site.offers.folder import SiteFolder
+from metisfl_site.offers.format.offer import Offer
+from metisfl_site.offers.journal import DECISIONS, Entry
+from metisfl_site.offers.settings import Dataset, Site
+from metisfl_site.offers.studies import UNDER_WAY, State, Study, labels
+from metisfl_site.offers.text import summary
+
+
+@dataclass(frozen=True)
+class Reading:
+    """`earlier`: the approved offer to compare with. `decisions`: about studies with this name or this code."""
+
+    site: Site
+    study: Study
+    label: str
+    state: State
+    remark: str
+    can_approve: bool
+    dataset: Dataset
+    earlier: Offer | None
+    decisions: list[Entry]
+    conflicts: list[review.Lack]
+    lacking: list[review.Lack]
+    packages: list[str]
+    similar_rows: list[str]
+    preview: row_sets.Preview
+    rights: list[str]
+    gaps: list[Gap] | None
+    """None if the study would not be confined."""
+
+    @classmethod
+    def of(cls, folder: SiteFolder, site: Site, study: Study) -> Reading:
+        """Takes seconds, and reads the site's table. Raises OfferError and OSError."""
+        offer, now, served = study.offer, datetime.now(UTC), folder.is_served()
+        state, remarks, code = study.state(now, served=served), [study.remark(now, served=served)], offer.code_digest
+        entries = []
+        try:
+            folder.record(study.key)
+            entries = folder.entries()
+        except (OfferError, OSError) as error:
+            remarks.append(f"earlier decisions are not shown: {error}")
+        can_approve = "approve" in study.commands(now) and state not in UNDER_WAY
+        refusals = review.conflicts(folder, site, offer, started=study.has_started)
+        unbound = review.unbound_columns(folder, site, offer)
+        conflicts = [*(review.Lack(each, each) for each in refusals), *unbound]
+        gaps = confining.gaps_of(site, offer.terms, folder) if site.spec.confines else None
+        is_confined = gaps is not None and Gap.FILES not in gaps
+        rights = [summary.ONLY_BUILT_IN] if offer.is_built_in else list(confining.rights(gaps))
+        rights += _applied(study)
+        if not unbound:
+            rights += _about_copy(folder, site, offer, is_confined=is_confined)
+        return cls(
+            site=site,
+            study=study,
+            label=labels(folder.studies()[0])[study.key],
+            state=state,
+            remark="; ".join(filter(None, remarks)),
+            can_approve=can_approve,
+            dataset=site.spec.datasets.get(offer.terms.dataset, Dataset()),
+            earlier=review.closest(offer, folder.approved()),
+            decisions=[e for e in entries if e.kind in DECISIONS and (e.name == study.name or e.code == code)],
+            conflicts=conflicts,
+            lacking=review.lacking_data(folder, site, offer),
+            packages=review.missing_packages(offer),
+            similar_rows=review.similar_rows(folder, site, offer),
+            preview=row_sets.preview(folder, site, offer) if can_approve and not conflicts else row_sets.Preview(),
+            rights=rights,
+            gaps=gaps if is_confined else None,
+        )
+
+    def lines(self, folder: SiteFolder, *, whole: bool) -> Iterator[str]:
+        """`whole`: with all of the code. Every line must pass through `summary.escaped`."""
+        offer, earlier = self.study.offer, self.earlier
+        # The code comes first, so that the summary remains on the screen.
+        yield from summary.code(offer, earlier, whole=whole)
+        yield ""
+        yield f"Study {self.label}: {self.state}; offered on {offer.issued:%Y-%m-%d}, until {offer.expires:%Y-%m-%d}"
+        if self.remark:
+            yield f"  {self.remark}"
+        yield from (f"  {line}" for line in self.similar_rows)
+        yield from (f"  {label:<12} {text}" for label, text in (offer.statement.rows() if offer.statement else ()))
+        yield from summary.asked(offer, folder.parameters(self.dataset))
+        if earlier is not None and (changed := summary.changed_terms(offer.terms, earlier.terms)):
+            yield f"Settings that differ from those approved for {earlier.terms.study}: {', '.join(changed)}"
+        if self.decisions:
+            yield "The last decisions about this name or this code:"
+            yield from (f"  {decision_line(entry)}" for entry in self.decisions[-5:])
+        yield "What leaves this site:"
+        yield from summary.leaving(offer.terms, self.dataset)
+        is_own_code = self.lacking and not offer.terms.analyses
+        for title, lines in (
+            ("Conflicts with the policy", [*(each.detail for each in self.conflicts), *self.preview.lines()]),
+            ("Problems with the data" + (", as the file is" if is_own_code else ""), [e.detail for e in self.lacking]),
+            ("Missing packages", self.packages),
+        ):
+            yield f"{title}:{'' if lines else ' none'}"
+            yield from (f"  {line}" for line in lines)
+        yield ""
+        yield from self.rights
+        if self.can_approve:
+            how = (
+                "It cannot be approved while it conflicts with the policy. Afterwards"
+                if self.conflicts
+                else "To approve"
+            )
+            where = "" if folder.root == Path.cwd() else f" --dir {shlex.quote(str(folder.root))}"
+            if self.preview.refused:
+                how, where = "To approve it with an exception for these rows", f" {row_sets.OPTION}{where}"
+            yield f"{how}: metisfl site approve {self.label} {offer.short_digest}{where}"
+        else:
+            yield f"Digest: {offer.short_digest}; id: {self.study.id}; files: {folder.workplace(self.study.key)}"
+
+
+def _about_copy(folder: SiteFolder, site: Site, offer: Offer, *, is_confined: bool) -> Iterator[str]:
+    columns = allowed_columns.of_study(site, offer)
+    if columns is None:
+        return
+    table = allowed_columns.locate(folder.parameters(site.spec.datasets[offer.terms.dataset]), columns)
+    found = [name for names in table for name in names]
+    yield f"The code gets a copy of the table with only the allowed columns: {', '.join(found)}."
+    absent = sorted(set(columns) - set(found))
+    if absent:
+        yield f"The policy also lists columns that the table does not have: {', '.join(absent)}."
+    if offer.terms.table is None and not all(table):
+        yield "Check that the code finds columns by their headings, because their positions can differ in the copy."
+    if not is_confined:
+        yield "As it is not confined, it could still open the original."
+
+
+def _applied(study: Study) -> Iterator[str]:
+    if study.has_started and study.progress is not None:
+        yield f"This study has run {'; and '.join(study.progress.confinements or [NOT_CONFINED])}."

@@ -1,0 +1,8 @@
+"""Waits for a study's process to end."""
+
+from tests.support.waiting import eventually
+
+
+def finish(process):
+    eventually(lambda: process.exit_status is not None, "the command ends", 280)
+    return process.exit_status

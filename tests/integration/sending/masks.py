@@ -1,0 +1,5 @@
+"""The part of a spec that turns masks on."""
+
+from __future__ import annotations
+
+MASKS = {"privacy": {"secureAggregation": {"type": "Masks"}}}

@@ -1,0 +1,160 @@
+"""Runs `metisfl` commands without the time for imports, which is most of the time of a small federation.
+
+A command is forked from a process that has imported the product (`preloaded`). Where the command would start
+`python -m MODULE`, it forks again and runs the module. Arguments, environment, process groups, files, connections and
+exit statuses are as in a user's run. Variables that an interpreter or a preloaded library reads at its start have no
+effect, so tests of how processes start need a new interpreter, and so does one test of each command.
+
+Unlike in a user's run, learners with a test's code come from the fork server, so that they import their framework once.
+"""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import os
+import runpy
+import signal
+import subprocess
+import sys
+import traceback
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from itertools import pairwise, takewhile
+from pathlib import Path
+from typing import Any, NoReturn
+
+from metisfl_controller.libraries import allow_scipy
+from tests.support.processes import Process
+from tests.support.waiting import eventually
+
+_PYTHON_M = [sys.executable, "-P", "-m"]
+
+
+def start(
+    arguments: Sequence[object],
+    folder: Path,
+    output: Path,
+    errors: Path | None = None,
+    *,
+    environment: Mapping[str, str] | None = None,
+    forked: bool = True,
+) -> Command:
+    """Start `metisfl` in `folder`, with `environment` added to this process's. Its standard output is appended to
+    `output`, and its standard error to `errors`, by default the same file. Only Linux forks."""
+    words, variables, errors = list(map(str, arguments)), {**os.environ, **(environment or {})}, errors or output
+    with output.open("ab") as out, errors.open("ab") as err:
+        if forked and sys.platform == "linux":
+            return Forked(Process(partial(_redirected, output, folder, words, variables), {}, errors))
+        return subprocess.Popen([*_PYTHON_M, "metisfl", *words], cwd=folder, env=variables, stdout=out, stderr=err)
+
+
+class Forked:
+    """The methods of `subprocess.Popen` that control a process."""
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self.pid = process.pid
+
+    @property
+    def returncode(self) -> int | None:
+        return self._process.exit_status
+
+    def poll(self) -> int | None:
+        return self.returncode
+
+    def wait(self, timeout: float = 60) -> int | None:
+        log = self._process.log
+        eventually(lambda: self.poll() is not None, "the command ends", timeout, pause=0.02, state=log.read_text)
+        return self.returncode
+
+    def send_signal(self, number: int) -> None:
+        self._process.signal(number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+Command = Forked | subprocess.Popen[bytes]
+
+
+def become_command(folder: Path, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    """Run `metisfl` in this process, which `Process` has forked."""
+    os.chdir(folder)
+    subprocess.Popen = _ForkingPopen
+    for module in ("metisfl_driver.local.plan", "metisfl_driver.local.run"):
+        importlib.import_module(module).has_built_in_learners = lambda _: True
+    os.execve = lambda _, argv, environment: _run_module(argv, environment)
+    _run_module([*_PYTHON_M, "metisfl", *arguments], environment)
+
+
+def _redirected(output: Path, folder: Path, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    with output.open("ab") as file:
+        os.dup2(file.fileno(), 1)
+    become_command(folder, arguments, environment)
+
+
+class _ForkingPopen(subprocess.Popen):
+    def __init__(self, argv: Sequence[str], **options: Any) -> None:
+        command, environment = list(argv), dict(options.get("env") or os.environ)
+        if command[0] == "env":  # A standing site starts its learners with `env NAME=VALUE… python`.
+            assigned = list(takewhile(lambda word: "=" in word, command[1:]))
+            command = command[1 + len(assigned) :]
+            environment.update(word.split("=", 1) for word in assigned)
+        if command[:3] == _PYTHON_M:
+            # Called after the fork, when streams and process group are set up. It never returns, so there is no exec.
+            options["preexec_fn"] = partial(_run_child, command, environment, options.get("pass_fds", ()))
+        super().__init__(argv, **options)
+
+
+def _run_child(argv: Sequence[str], environment: Mapping[str, str], passed: Collection[int]) -> NoReturn:
+    # The parent's objects must not be collected: they would close descriptors whose numbers are in use again.
+    gc.freeze()
+    gc.enable()
+    signal.set_wakeup_fd(-1)
+    kept = [2, *sorted(passed), os.sysconf("SC_OPEN_MAX")]
+    for below, above in pairwise(kept):
+        os.closerange(below + 1, above)
+    sys.stdin = open(0, closefd=False)  # noqa: SIM115 - multiprocessing has replaced it with /dev/null
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_DFL)
+    _run_module(argv, environment)
+
+
+def _import_frameworks(entrypoint: str) -> None:
+    """Import the slow libraries that the entrypoint's file names, without running that file."""
+    name = entrypoint.partition(":")[0].replace(".", "/") + ".py"
+    files = [Path(folder, name) for folder in sys.path]
+    source = next((file.read_bytes() for file in files if file.is_file()), b"")
+    for framework in ("torch", "sklearn"):
+        if framework.encode() in source:
+            importlib.import_module(f"metisfl_learner.adapters.{framework}")
+
+
+def _run_module(argv: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.path[:0] = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
+    sys.dont_write_bytecode = bool(environment.get("PYTHONDONTWRITEBYTECODE"))
+    allow_scipy()
+    sys.argv, status = list(map(str, argv[3:])), 1
+    sys.modules.pop(f"{argv[3]}.__main__", None)
+    try:
+        if argv[3] == "metisfl_learner.fork_server":
+            _import_frameworks(environment["METISFL_ENTRYPOINT"])
+        runpy.run_module(argv[3], run_name="__main__")
+        status = 0
+    except SystemExit as exit_:
+        if isinstance(exit_.code, str):
+            print(exit_.code, file=sys.stderr)
+        else:
+            status = int(exit_.code or 0)
+    except Exception:  # noqa: BLE001 - as the interpreter would
+        traceback.print_exc()
+    finally:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(status)

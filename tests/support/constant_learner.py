@@ -1,0 +1,13 @@
+"""A NumPy learner whose predictions are given."""
+
+from __future__ import annotations
+
+from metisfl_learner.adapters.numpy import NumpyLearner
+
+
+class Constant(NumpyLearner):
+    def gradient(self, weights, inputs, targets):
+        return {}
+
+    def measure(self, weights, inputs, targets):
+        return {}

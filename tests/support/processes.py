@@ -1,0 +1,85 @@
+"""Processes that start quickly, because they are forked from one that has imported the product (`preloaded`).
+
+They share only these imports. Each has its own process id, threads, event loop and connections, and ends with a signal
+or an exit status. Linux only.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import multiprocessing
+import os
+import select
+import signal
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from tests.support.kernels import compile_once
+
+_FORKING = multiprocessing.get_context("forkserver")
+_FORKING.set_forkserver_preload(["tests.support.preloaded"])
+
+_PR_SET_PDEATHSIG = 1
+
+# Numba reads the folder of the kernels when it is imported, which happens once, in the process that forks.
+compile_once()
+
+
+class Process:
+    """Calls `main`, which returns the exit status. The output is appended to `log`."""
+
+    def __init__(self, main: Callable[[], int], environment: Mapping[str, str], log: Path) -> None:
+        self.log = log
+        # The process that forks has the environment of the first test, and each test has its own records of data sets.
+        own = {name: os.environ[name] for name in ["XDG_STATE_HOME"] if name in os.environ}
+        self._process = _FORKING.Process(target=_run, args=(main, {**own, **environment}, str(log)))
+        self._process.start()
+
+    @property
+    def exit_status(self) -> int | None:
+        """Negative after a signal; None while it runs."""
+        return self._process.exitcode
+
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def signal(self, signum: int) -> None:
+        if self.exit_status is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, signum)
+
+    def kill(self) -> None:
+        """Kill the process and its descendants, and wait until they have ended. Harmless if it has ended."""
+        if self.exit_status is None:
+            for descriptor in _stop_tree(self.pid):
+                with suppress(ProcessLookupError):
+                    signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+                select.select([descriptor], [], [], 60)
+                os.close(descriptor)
+        self._process.join()
+
+
+def _stop_tree(pid: int) -> list[int]:
+    """Stop a process and its descendants, so that none reacts to the end of another. Returns their pidfds."""
+    descriptors = []
+    with suppress(ProcessLookupError, FileNotFoundError):
+        descriptors.append(os.pidfd_open(pid))
+        signal.pidfd_send_signal(descriptors[0], signal.SIGSTOP)
+        for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+            descriptors[:0] = _stop_tree(int(child))
+    return descriptors
+
+
+def _run(main: Callable[[], int], environment: dict[str, str], log: str) -> None:
+    # Nothing may be left when the tests are killed.
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    # Numba makes locks of the default kind, and those of "forkserver" outlive a process that is killed.
+    multiprocessing.set_start_method("fork", force=True)
+    descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    os.dup2(descriptor, 1)
+    os.dup2(descriptor, 2)
+    os.environ.update(environment)
+    sys.exit(main())
