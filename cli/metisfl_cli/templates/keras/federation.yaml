@@ -14,6 +14,8 @@ spec:
   termination:
     maxRounds: 20
     targetMetric: {name: accuracy, atLeast: "0.97"}
+  # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 3

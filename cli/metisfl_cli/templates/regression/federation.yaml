@@ -17,6 +17,8 @@ spec:
     best: {metric: loss, goal: Minimise}
   termination:
     maxRounds: 20
+  # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 3

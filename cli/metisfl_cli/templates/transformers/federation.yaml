@@ -15,6 +15,8 @@ spec:
   termination:
     maxRounds: 20
     targetMetric: {name: accuracy, atLeast: "0.99"}
+  # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
+  ttlSecondsAfterFinished: 3600
   learnerGroups:
     - name: site
       replicas: 3
