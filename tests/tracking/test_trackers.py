@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from metisfl.proto.v1.tensorboard_pb2 import Event
 from metisfl_cli.main import main
 from metisfl_controller.tracking import tensorboard, trackers
-from tests.integration.released.store_runs import STORED_ROUNDS, STORED_RUNS
+from tests.integration.released.store_0_2_dev import STORED_0_2_DEV, STORED_ROUNDS
 from tests.support.controller_rest import get
 from tests.support.in_process import controller, federation, learn
 from tests.support.steppers import Stepper, stepper
@@ -98,7 +98,7 @@ async def test_rounds_do_not_wait_for_a_server_that_never_answers(tmp_path, serv
 def test_track_sends_the_points_that_a_run_could_not_send(tmp_path, server):  # noqa: F811
     """The history is that of an earlier release, which lacks some tables."""
     run = write_run(tmp_path / "state", STORED_ROUNDS, tracking=TRACKING)
-    with tarfile.open(STORED_RUNS) as stored:
+    with tarfile.open(STORED_0_2_DEV) as stored:
         history = stored.extractfile("masks/run/history.sqlite").read()
     (run / "history.sqlite").write_bytes(history)
     server.refusal = httpx.Response(503)

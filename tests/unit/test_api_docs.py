@@ -89,4 +89,4 @@ NEVER_WITHHELD = {"AdapterNotChecked", "ExportNeedsCode", "ExportNotChecked", "T
 
 def test_each_warning_of_a_learner_is_either_harmless_or_about_values() -> None:
     used = set().union(*(reasons_of_warnings(path.read_text()) for path in (ROOT / "learner_image").rglob("*.py")))
-    assert sorted(used) == sorted([*HARMLESS, *ABOUT_VALUES, *NEVER_WITHHELD]), "see metisfl_learner/harmless_warnings"
+    assert sorted(used) == sorted([*HARMLESS, *ABOUT_VALUES, *NEVER_WITHHELD]), "see warnings/harmless_warnings.py"

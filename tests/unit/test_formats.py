@@ -22,13 +22,13 @@ from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.records import StateError
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import BundleError, BundleSpec, bundle_yaml, make_bundle, read_bundle
-from tests.integration.released.store import STORED
+from tests.integration.released.store_0_1 import STORED_0_1
 
 
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
-    """A state directory of the first release."""
-    with tarfile.open(STORED) as file:
+    """A state directory of release 0.1.0."""
+    with tarfile.open(STORED_0_1) as file:
         file.extractall(tmp_path / "state", filter="data")
     return tmp_path / "state"
 
@@ -122,7 +122,7 @@ def test_an_archive_has_the_format_of_its_state(state: Path, tmp_path: Path, new
 
 
 @pytest.mark.usefixtures("newer")
-def test_an_archive_of_the_first_release_is_migrated_like_a_state_directory(state: Path, tmp_path: Path) -> None:
+def test_an_archive_of_release_0_1_0_is_migrated_like_a_state_directory(state: Path, tmp_path: Path) -> None:
     unpack(io.BytesIO((state / "archive.tar").read_bytes()), tmp_path / "restored")
     with closing(opened(tmp_path / "restored")) as store:
         assert (store.format, len(store.rounds())) == (1, 5)

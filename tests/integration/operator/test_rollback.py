@@ -15,12 +15,7 @@ from metisfl_operator.resources.rollback import FIELDS_ANNOTATION
 from tests.integration.operator.control_plane import CRDS, Server
 from tests.integration.operator.orphans import orphan
 from tests.integration.operator.world import FEDERATION, World
-from tests.integration.released.conftest import (  # noqa: F401 - fixtures
-    first_release,
-    fourth_release,
-    second_release,
-    third_release,
-)
+from tests.integration.released.conftest import release_of  # noqa: F401 - a fixture
 from tests.integration.released.release import Release
 from tests.support.waiting import eventually
 
@@ -44,7 +39,7 @@ RECONCILE = """
 import sys
 import metisfl_operator
 from kubernetes import config
-from metisfl_operator.api_server.kube import KubeClient
+from metisfl_operator.kube import KubeClient
 from metisfl_operator.reconcile.reconciler import Reconciler
 from metisfl_operator.settings import Settings
 
@@ -54,6 +49,7 @@ kube = KubeClient.over(config.new_client_from_config(kubeconfig))
 for name in names:
     Reconciler(kube, None, Settings("controller:old", "learner:old")).reconcile(namespace, name)
 """
+"""This program runs with a release's code, so it imports the modules of that release."""
 
 
 @contextmanager
@@ -87,11 +83,13 @@ def what_runs(world: World) -> dict[tuple[str, str], Any]:
     }
 
 
-@pytest.mark.parametrize("which", ["first_release", "second_release", "third_release"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0.dev", "0.2.0"])
 def test_a_released_operator_leaves_protected_federations_alone(
-    world: World, which: str, request: pytest.FixtureRequest
+    world: World,
+    version: str,
+    release_of,  # noqa: F811
 ) -> None:
-    release, space = request.getfixturevalue(which), world.space
+    release, space = release_of(version), world.space
     size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     space.create("persistentvolumeclaims", {"metadata": {"name": "kept"}, "spec": size})
     space.create("secrets", {"metadata": {"name": "swarm-model-key"}, "stringData": {"key": "key"}})
@@ -112,14 +110,14 @@ def test_a_released_operator_leaves_protected_federations_alone(
             reason = next(each["reason"] for each in conditions if each["type"] == "Progressing")
             assert reason == ("WaitingForController" if name == "plain" else "PlanUnreadable"), name
         pruned = "differentialPrivacy" not in space.get("federations", "noise")["spec"].get("privacy", {})
-    assert pruned == (which != "third_release")
+    assert pruned == (version != "0.2.0")
     assert what_runs(world) == before
     assert "controller:old" in str(space.get("statefulsets", "plain-controller")["spec"])
 
 
-def test_the_operator_of_the_fourth_release_keeps_the_protection_of_federations_that_it_knows(
+def test_the_operator_of_release_0_3_0_keeps_the_protection_of_federations_that_it_knows(
     world: World,
-    fourth_release: Release,  # noqa: F811
+    release_of,  # noqa: F811
 ) -> None:
     world.federate(**NOISE)
     world.reconcile()
@@ -129,8 +127,9 @@ def test_the_operator_of_the_fourth_release_keeps_the_protection_of_federations_
         return yaml.safe_load(space.get("configmaps", "demo-controller")["data"]["federation.json"])["spec"]["privacy"]
 
     before = privacy()["differentialPrivacy"]
-    with definition_of(fourth_release, space.server):
-        fourth_release.run(RECONCILE, str(fourth_release.folder), str(space.server.kubeconfig), space.name, "demo")
+    release = release_of("0.3.0")
+    with definition_of(release, space.server):
+        release.run(RECONCILE, str(release.folder), str(space.server.kubeconfig), space.name, "demo")
     assert "controller:old" in str(space.get("statefulsets", "demo-controller")["spec"])
     assert world.replicas() == replicas
     assert {"epsilon": "3"}.items() <= privacy()["differentialPrivacy"].items() <= before.items()
@@ -138,27 +137,28 @@ def test_the_operator_of_the_fourth_release_keeps_the_protection_of_federations_
 
 def test_a_released_operator_does_not_take_unit_person_for_unit_example(
     world: World,
-    third_release: Release,  # noqa: F811
+    release_of,  # noqa: F811
 ) -> None:
     world.federate(**NOISE | {"privacy": {"differentialPrivacy": {"epsilon": "3", "unit": "Person"}}})
     world.reconcile()
     space, before = world.space, what_runs(world)
     (name,) = space.names("federations")
     refused = RECONCILE.replace("for name in names:", "import pytest\nwith pytest.raises(Exception, match='unit'):")
-    with definition_of(third_release, space.server):
+    release = release_of("0.2.0")
+    with definition_of(release, space.server):
         script = refused.replace("namespace, name)", "namespace, *names)")
-        third_release.run(script, str(third_release.folder), str(space.server.kubeconfig), space.name, name)
+        release.run(script, str(release.folder), str(space.server.kubeconfig), space.name, name)
     assert what_runs(world) == before
 
 
 def test_after_a_rollback_and_an_upgrade_the_protection_can_be_put_back(
     world: World,
-    second_release: Release,  # noqa: F811
+    release_of,  # noqa: F811
 ) -> None:
     world.federate(**NOISE, suspend=True)
     world.reconcile()
     identity = world.controller.uid
-    with definition_of(second_release, world.space.server):
+    with definition_of(release_of("0.2.0.dev"), world.space.server):
         world.edit(suspend=False)
     with pytest.raises(InvalidFederationError, match="privacy"):
         world.reconcile()

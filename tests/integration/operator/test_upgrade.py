@@ -10,7 +10,7 @@ from helm_python.errors import HelmError
 from metisfl_driver.cluster.formatting import details, holds
 from tests.integration.operator.installation import CHART, own_values, replica
 from tests.integration.operator.world import FEDERATION, PODS
-from tests.integration.released.conftest import fifth_release  # noqa: F401 - a fixture
+from tests.integration.released.conftest import release_of  # noqa: F401 - a fixture
 from tests.support.waiting import eventually
 
 OLD = {"example.test/controller:1", "example.test/learner:1"}
@@ -110,17 +110,17 @@ SPECS = {
 
 
 @pytest.mark.parametrize("reuse_values", [True, pytest.param(False, marks=pytest.mark.slow)])
-def test_an_upgrade_from_the_last_release_changes_no_pod(helm, namespace, tmp_path, fifth_release, reuse_values):  # noqa: F811
+def test_an_upgrade_from_the_last_release_changes_no_pod(helm, namespace, tmp_path, release_of, reuse_values):  # noqa: F811
     server, space = namespace.server, namespace
     chart = shutil.copytree(CHART, tmp_path / "metisfl")
     (chart / "Chart.yaml").write_text(re.sub(r"ersion: \d.*", "ersion: 9.0.0", (CHART / "Chart.yaml").read_text()))
     named = {role: f"example.test/team/metisfl-{role}:0.4.0" for role in ROLES}
     values = own_values(space.name) | {"images": {**named, "pullSecrets": [{"name": "registry"}]}}
-    helm.install(fifth_release.folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
+    helm.install(release_of("0.4.0").folder / "charts" / "metisfl", "metisfl", values, namespace=space.name)
     space.create("configmaps", {"metadata": {"name": "code"}, "data": {"mod.py": "class Class: ..."}})
     for name, spec in SPECS.items():
         space.create("federations", FEDERATION | {"metadata": {"name": name}, "spec": FEDERATION["spec"] | spec})
-    with replica(server, space.name, tmp_path, fifth_release.environment):
+    with replica(server, space.name, tmp_path, release_of("0.4.0").environment):
         eventually(lambda: len(space.names("pods")) == 14, "all pods", 60, state=lambda: str(space.names("pods")))
     for name in SPECS:
         space.patch("federations", name, {"status": {"startTime": "2024-05-01T10:00:00Z", "currentRound": 3}}, "status")

@@ -16,7 +16,7 @@ MODULES = (
     *(f"metisfl_learner.{name}" for name in ("partitioning", "pooling", "script", "tables")),
     *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
 )
-"""Those of docs/reference/python-api.md in the fourth and fifth releases."""
+"""Those of docs/reference/python-api.md since 0.3.0."""
 
 _RECEIVED = {
     "PrivateTraining": "metisfl_learner.private_training.PrivateTraining",

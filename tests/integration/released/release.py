@@ -12,15 +12,20 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-FIRST_RELEASE = "b126b3d832351c72c03bff2d70c0b935fb3f03f1"
-SECOND_RELEASE = "62cb6b30d58b9f6f952169a62e41914ad651014c"
-THIRD_RELEASE = "a85f540eac681cdcafbcf7e506cad911b8a6796f"
-FOURTH_RELEASE = "63d3b11af4c223186f8e1dfcc292fdebbb5958c6"
-FIFTH_RELEASE = "bb9049a170c0b2c8a6a787da26cd6f42602a0dcc"
+COMMITS = {
+    "0.1.0": "b126b3d832351c72c03bff2d70c0b935fb3f03f1",
+    "0.2.0.dev": "62cb6b30d58b9f6f952169a62e41914ad651014c",
+    "0.2.0": "a85f540eac681cdcafbcf7e506cad911b8a6796f",
+    "0.3.0": "63d3b11af4c223186f8e1dfcc292fdebbb5958c6",
+    "0.4.0": "bb9049a170c0b2c8a6a787da26cd6f42602a0dcc",
+    "0.5.0": "529979270316165ec8141d60fc1657f987761437",
+}
+"""The commit of each version. 0.2.0.dev was released between 0.1.0 and 0.2.0, and still calls itself 0.1.0."""
+
 METISFL = (sys.executable, "-m", "metisfl")
 ROOT = Path(__file__).parents[3]
 _PACKAGES = ("core", "controller_service", "learner_image", "operator", "benchmarks", "simulation")
-"""The simulator of the third release is in `benchmarks`, and only later ones have `simulation`."""
+"""The simulator of release 0.2.0 is in `benchmarks`, and only later ones have `simulation`."""
 
 
 class HistoryMissingError(Exception):
@@ -55,8 +60,9 @@ def output_of(command: list[str], folder: Path | None = None, environment: dict[
     return done.stdout
 
 
-def release_in(folder: Path, commit: str) -> Release:
+def release_in(folder: Path, version: str) -> Release:
     """Unpack a release from the history of this repository. Raises HistoryMissingError."""
+    commit = COMMITS[version]
 
     def git(*arguments: str) -> bytes:
         done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, timeout=100, check=False)
@@ -77,7 +83,7 @@ def release_in(folder: Path, commit: str) -> Release:
 
 
 def _declare_entry_points(folder: Path) -> None:
-    """Releases up to the fifth find some of their commands through the entry points of an installed package."""
+    """Releases up to 0.4.0 find some of their commands through the entry points of an installed package."""
     lines = []
     for group, entries in (
         tomllib.loads((folder / "pyproject.toml").read_text())["project"].get("entry-points", {}).items()

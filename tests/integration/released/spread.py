@@ -1,4 +1,4 @@
-"""A custom analysis, as the manual of the fourth release shows it."""
+"""A custom analysis, as the manual of release 0.3.0 shows it."""
 
 from metisfl.extensions import Analysis, Question
 

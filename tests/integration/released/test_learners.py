@@ -18,12 +18,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from safetensors.numpy import load_file
 
+from tests.integration.released.machine import Machine
 from tests.integration.released.release import METISFL, ROOT, Release, unpacked
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_fifth import ARCHIVES
-from tests.integration.released.store_fourth import Machine, write_trial
-from tests.integration.released.store_runs import LEARNER, MASKS
-from tests.integration.released.store_third import CKKS, TABLE, copy_learners, write_tables
+from tests.integration.released.store_0_2 import CKKS, TABLE, copy_learners, write_tables
+from tests.integration.released.store_0_2_dev import LEARNER, MASKS
+from tests.integration.released.store_0_3 import write_trial
+from tests.integration.released.store_0_4 import ARCHIVES
 from tests.integration.released.trial import ANALYSES, JOIN, check_results, check_trees
 from tests.support.waiting import until
 
@@ -80,8 +81,8 @@ async def run_with_sites_of(release: Release, spec: dict[str, Any], tmp_path: Pa
     ],
     ids=["defaults", "Scaffold", "Asynchronous"],
 )
-async def test_a_federation_of_both_releases(first_release: Release, spec: dict[str, Any], tmp_path: Path) -> None:
-    output = await run_with_sites_of(first_release, spec, tmp_path)
+async def test_a_federation_of_both_releases(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
+    output = await run_with_sites_of(release_of("0.1.0"), spec, tmp_path)
     federation = json.loads((output / "summary.json").read_text())["document"]
     assert federation["committedRounds"] == ROUNDS
     contributions = {learner["id"]: learner["contributions"] for learner in federation["learners"]}
@@ -95,22 +96,20 @@ async def test_a_federation_of_both_releases(first_release: Release, spec: dict[
 
 
 @pytest.mark.parametrize("spec", [MASKS, pytest.param({}, marks=pytest.mark.slow)], ids=["masks", "no masks"])
-async def test_learners_of_the_second_release_contribute_to_the_right_mean(
-    second_release: Release, spec: dict[str, Any], tmp_path: Path
+async def test_learners_of_release_0_2_0_dev_contribute_to_the_right_mean(
+    release_of, spec: dict[str, Any], tmp_path: Path
 ) -> None:
     shutil.copy(LEARNER, tmp_path)
     spec = spec | {"learner": {"entrypoint": "step_learner:StepLearner"}}
-    check_steps(await run_with_sites_of(second_release, spec, tmp_path))
+    check_steps(await run_with_sites_of(release_of("0.2.0.dev"), spec, tmp_path))
 
 
-@pytest.mark.parametrize("which", ["third_release", "fourth_release", "fifth_release"])
-async def test_released_learners_add_up_masked_statistics_and_updates(
-    which: str, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+async def test_released_learners_add_up_masked_statistics_and_updates(version: str, release_of, tmp_path: Path) -> None:
     learners = ["now-0", "before-0", "before-1"]
     copy_learners(tmp_path)
     write_tables(tmp_path, learners)
-    check_steps(await run_with_sites_of(request.getfixturevalue(which), TABLE | MASKS, tmp_path))
+    check_steps(await run_with_sites_of(release_of(version), TABLE | MASKS, tmp_path))
     ages, inputs = [], []
     for learner in learners:
         x, rows = json.loads((tmp_path / f"{learner}.json").read_text())["train"]
@@ -123,17 +122,17 @@ async def test_released_learners_add_up_masked_statistics_and_updates(
     "spec", [CKKS, pytest.param({"topology": {"type": "Swarm"}}, marks=pytest.mark.slow)], ids=["Ckks", "Swarm"]
 )
 @pytest.mark.parametrize(
-    "which",
+    "version",
     [
-        "third_release",
-        pytest.param("fourth_release", marks=pytest.mark.slow),
-        pytest.param("fifth_release", marks=pytest.mark.slow),
+        "0.2.0",
+        pytest.param("0.3.0", marks=pytest.mark.slow),
+        pytest.param("0.4.0", marks=pytest.mark.slow),
     ],
 )
 async def test_released_learners_share_a_model_key_with_those_of_today(
-    which: str, spec: dict[str, Any], request: pytest.FixtureRequest, tmp_path: Path
+    version: str, spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
-    release = request.getfixturevalue(which)
+    release = release_of(version)
     copy_learners(tmp_path)
     key = str(tmp_path / "model.key")
     release.metisfl(tmp_path, "key", "new", "--output", key)
@@ -144,17 +143,17 @@ async def test_released_learners_share_a_model_key_with_those_of_today(
 @pytest.mark.parametrize(
     "spec", [MASKS, pytest.param({"privacy": {}}, marks=pytest.mark.slow)], ids=["masks", "no masks"]
 )
-@pytest.mark.parametrize("which", ARCHIVES)
+@pytest.mark.parametrize("version", ARCHIVES)
 def test_a_released_site_answers_each_type_of_analysis(
-    which: str, spec: dict[str, Any], request: pytest.FixtureRequest, tmp_path: Path
+    version: str, spec: dict[str, Any], release_of, tmp_path: Path
 ) -> None:
     write_trial(tmp_path, **spec)
     with Machine(tmp_path).coordinating("federation.yaml", "run", "c") as run:
-        Machine(tmp_path, request.getfixturevalue(which).environment).metisfl(*JOIN)
+        Machine(tmp_path, release_of(version).environment).metisfl(*JOIN)
         assert run.wait(100) == 0
     results = json.loads((tmp_path / "run" / "results.json").read_text())
     check_results(results, tmp_path)
-    complete = unpacked(ARCHIVES[which], tmp_path / "stored") / "analyses" / "complete"
+    complete = unpacked(ARCHIVES[version], tmp_path / "stored") / "analyses" / "complete"
     check_trees(results, json.loads((complete / "run" / "results.json").read_text()))
 
 
@@ -162,12 +161,10 @@ def test_a_released_site_answers_each_type_of_analysis(
 @pytest.mark.parametrize(
     "spec", [{"where": "age > 40"}, {"analyses": [ANALYSES[0] | {"where": "age > 40"}]}], ids=["study", "analysis"]
 )
-def test_a_site_of_the_fourth_release_never_ignores_a_criterion(
-    fourth_release: Release, spec: dict[str, Any], tmp_path: Path
-) -> None:
+def test_a_site_of_release_0_3_0_never_ignores_a_criterion(release_of, spec: dict[str, Any], tmp_path: Path) -> None:
     write_trial(tmp_path, **spec)
     with Machine(tmp_path).coordinating("federation.yaml", "run", "c"):
-        environment = fourth_release.environment
+        environment = release_of("0.3.0").environment
         site = subprocess.run([*METISFL, *JOIN], cwd=tmp_path, env=environment, capture_output=True, timeout=100)
     assert site.returncode
     assert b"capability Expressions" in site.stderr
@@ -177,11 +174,9 @@ def test_a_site_of_the_fourth_release_never_ignores_a_criterion(
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("earlier", ["site", "controller"])
-@pytest.mark.parametrize("which", ["third_release", "fourth_release", "fifth_release"])
-async def test_identity_keys_work_with_earlier_releases(
-    which: str, earlier: str, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
-    release = request.getfixturevalue(which)
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0", "0.4.0"])
+async def test_identity_keys_work_with_earlier_releases(version: str, earlier: str, release_of, tmp_path: Path) -> None:
+    release = release_of(version)
     shutil.copy(LEARNER, tmp_path)
     keys = [Ed25519PrivateKey.generate() for _ in range(3)]
     public = (key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH) for key in keys)
@@ -216,7 +211,7 @@ async def test_identity_keys_work_with_earlier_releases(
     weights = load_file(tmp_path / "out" / "model.safetensors")["w"]
     np.testing.assert_allclose(weights, ROUNDS * np.mean([1, 2, 3]) * STEP, atol=1e-4)
     reasons = {each["reason"] for each in json.loads((tmp_path / "out" / "summary.json").read_text())["warnings"]}
-    if which == "fifth_release":
+    if version == "0.4.0":
         assert not reasons & {"PeersNotAttesting", "AttestationsNotPassed"}
     else:
         assert ("PeersNotAttesting" if earlier == "site" else "AttestationsNotPassed") in reasons
@@ -230,9 +225,7 @@ def check_steps(output: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_learner_of_the_third_release_is_told_that_it_cannot_answer_analyses(
-    third_release: Release, tmp_path: Path
-) -> None:
+async def test_a_learner_of_release_0_2_0_is_told_that_it_cannot_answer_analyses(release_of, tmp_path: Path) -> None:
     spec = {
         "table": {"columns": [{"name": "age"}]},
         "analyses": [{"name": "baseline", "type": "Table"}],
@@ -245,7 +238,7 @@ async def test_a_learner_of_the_third_release_is_told_that_it_cannot_answer_anal
         await until(bundle.exists, 100)
         join = ("join", str(bundle), "--state-dir", "site")
         site = await asyncio.create_subprocess_exec(
-            *METISFL, *join, cwd=tmp_path, env=third_release.environment, stderr=PIPE
+            *METISFL, *join, cwd=tmp_path, env=release_of("0.2.0").environment, stderr=PIPE
         )
         _, said = await asyncio.wait_for(site.communicate(), 100)
     finally:

@@ -1,4 +1,4 @@
-"""Programs written against the fourth or fifth release find its commands, Python names, REST paths and fields."""
+"""Programs written against 0.3.0 or later find its commands, Python names, REST paths and fields."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from metisfl_site.offers.settings import Site
 from tests.integration.released import interface
 from tests.integration.released.interface import breaks, part
 from tests.integration.released.release import ROOT
-from tests.integration.released.store_fifth import ARCHIVES
+from tests.integration.released.store_0_4 import ARCHIVES
 
 TOKEN = "t" * 43
 OPTIONAL_ADAPTERS = {
@@ -27,8 +27,8 @@ OPTIONAL_ADAPTERS = {
 """Their frameworks may not be installed, so their source is read instead."""
 
 
-def interface_of(which):
-    with tarfile.open(ARCHIVES[which]) as archive:
+def interface_of(version):
+    with tarfile.open(ARCHIVES[version]) as archive:
         return json.load(archive.extractfile("./interface.json"))
 
 
@@ -53,12 +53,12 @@ def test_python_names_keep_their_members_and_arguments(released, python_names):
 
 
 def test_the_objects_that_users_receive_are_among_the_protected_names():
-    protected = interface_of("fifth_release")["python"]
+    protected = interface_of("0.4.0")["python"]
     assert {"Table.train", "PrivateTraining.submit", "SimulationResult.simulation"} <= protected.keys()
 
 
 def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(python_names):
-    names = interface_of("fifth_release")["imported"]
+    names = interface_of("0.4.0")["imported"]
     assert "metisfl_learner.examples.digits:load_digits" in names
     for name in names:
         module, member = name.split(":")
@@ -69,7 +69,7 @@ def test_names_in_released_pages_examples_templates_and_pods_can_be_imported(pyt
 
 
 def test_modules_that_released_pages_and_pods_run_are_still_programs():
-    modules = interface_of("fifth_release")["run"]
+    modules = interface_of("0.4.0")["run"]
     assert "metisfl_controller.kernel_cache" in modules
     for module in modules:
         spec = find_spec(module)

@@ -1,4 +1,4 @@
-"""What the first release stored opens, whole; and what is written today, the first release still reads."""
+"""What release 0.1.0 stored opens, whole, and that release still reads what is written today."""
 
 from __future__ import annotations
 
@@ -20,8 +20,7 @@ from metisfl_controller.state.export import export
 from metisfl_controller.state.inspection import federation_of
 from metisfl_controller.state.store import Store
 from metisfl_driver.bundle import Bundle, read_bundle
-from tests.integration.released.release import Release
-from tests.integration.released.store import STORED
+from tests.integration.released.store_0_1 import STORED_0_1
 
 ARRAYS = {"slope": np.zeros(1, np.float32), "offset": np.zeros(1, np.float32)}
 
@@ -29,7 +28,7 @@ ARRAYS = {"slope": np.zeros(1, np.float32), "offset": np.zeros(1, np.float32)}
 @pytest.fixture
 def stored(tmp_path: Path) -> Path:
     """A state directory of which version 6 is the newest, and beside that an archive of version 5."""
-    with tarfile.open(STORED) as file:
+    with tarfile.open(STORED_0_1) as file:
         file.extractall(tmp_path / "stored", filter="data")
     return tmp_path / "stored"
 
@@ -56,7 +55,7 @@ METRICS = ("metrics", "evaluatorMetrics")
 
 
 async def check_history(table: Any, stored: Path) -> None:
-    """Everything that the first release said of its rounds is said now; there may be more."""
+    """Everything that release 0.1.0 said of its rounds is said now; there may be more."""
     said = json.loads((stored / "said.json").read_text())
     rounds = (await table.get("/v1/rounds")).json()
     # The metrics of the last one were still to come.
@@ -95,7 +94,7 @@ async def test_another_federation_goes_on_from_its_archive(
         assert (await train_a_round(table))["number"] == 6
 
 
-def test_one_can_go_back_to_the_first_release(first_release: Release, stored: Path, tmp_path: Path) -> None:
+def test_one_can_go_back_to_release_0_1_0(release_of, stored: Path, tmp_path: Path) -> None:
     """Its own code opens a state directory and an archive that were written today."""
     uid = federation_of(stored) or ""
     with closing(Store(stored, uid, "lines")) as store:
@@ -110,11 +109,11 @@ state, uid, archive = sys.argv[1:]
 found = Store(Path(state), uid, "lines").snapshot()
 print(found.latest.version, found.incarnation, verify(Path(archive))[0].version)
 """
-    assert first_release.run(program, str(stored), uid, str(tmp_path / "today.tar")).split() == ["6", "3", "6"]
+    assert release_of("0.1.0").run(program, str(stored), uid, str(tmp_path / "today.tar")).split() == ["6", "3", "6"]
 
 
 @pytest.mark.parametrize("tls", [True, False])
-def test_its_bundles_are_read(first_release: Release, tmp_path: Path, tls: bool) -> None:
+def test_its_bundles_are_read(release_of, tmp_path: Path, tls: bool) -> None:
     program = """
 import sys
 from datetime import UTC, datetime, timedelta
@@ -132,5 +131,5 @@ bundle = make_bundle(spec)
 write_bundle(Path(sys.argv[1]), bundle)
 print(bundle.model_dump_json())
 """
-    written = first_release.run(program, str(tmp_path / "bundle.yaml"), str(tls))
+    written = release_of("0.1.0").run(program, str(tmp_path / "bundle.yaml"), str(tls))
     assert read_bundle(tmp_path / "bundle.yaml") == Bundle.model_validate_json(written, by_name=True)

@@ -9,9 +9,10 @@ import shutil
 
 import pytest
 
+from tests.integration.released.machine import Machine, write_document
 from tests.integration.released.release import assert_contains, unpacked
-from tests.integration.released.store_fifth import ARCHIVES, STORED_FIFTH
-from tests.integration.released.store_fourth import INTERRUPTED, Machine, write_document
+from tests.integration.released.store_0_3 import INTERRUPTED
+from tests.integration.released.store_0_4 import ARCHIVES, STORED_0_4
 from tests.integration.released.trial import ANALYSES, JOIN, MAX_SUMS, POLICY, TRIAL, check_results, check_trees
 
 AGAINST_POLICY = 8
@@ -116,7 +117,7 @@ def test_earlier_sums_count_towards_the_limit_of_the_policy(analyses):
 
 @pytest.mark.parametrize("removed", [0, 2])
 def test_the_rows_of_a_new_study_are_compared_with_the_stored_row_sets(tmp_path, removed):
-    folder = unpacked(STORED_FIFTH, tmp_path) / "analyses" / "complete"
+    folder = unpacked(STORED_0_4, tmp_path) / "analyses" / "complete"
     heading, *rows = (folder / "c.csv").read_text().splitlines(keepends=True)
     (folder / "c.csv").write_text("".join([heading, *rows[removed:]]))
     shutil.rmtree(folder / "run")

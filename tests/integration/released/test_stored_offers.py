@@ -1,4 +1,4 @@
-"""A site's folder of the fourth or fifth release keeps its offers, decisions and limits, and its studies continue.
+"""A site's folder of 0.3.0 or later keeps its offers, decisions and limits, and its studies continue.
 
 The tests only use commands, and the files that the manual names.
 """
@@ -13,28 +13,29 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
+from tests.integration.released.machine import SITE, Machine
 from tests.integration.released.release import assert_contains, unpacked
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_fifth import ARCHIVES
-from tests.integration.released.store_fourth import MAX_TRAININGS, SITE, STATES, Machine
-from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS
+from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
+from tests.integration.released.store_0_3 import MAX_TRAININGS, STATES
+from tests.integration.released.store_0_4 import ARCHIVES
 from tests.support.waiting import eventually
 
 BEGUN = 2 * STORED_ROUNDS + 1
 """The trainings of `finished` and `halfway`."""
 
 UNSERVED = STATES | {"halfway": "approved"}
-"""The fourth release said `running`, although its service had been killed."""
+"""Release 0.3.0 said `running`, although its service had been killed."""
 
 
 @pytest.fixture(params=ARCHIVES)
-def which(request):
+def version(request):
     return request.param
 
 
 @pytest.fixture
-def machine(which, tmp_path):
-    return Machine(unpacked(ARCHIVES[which], tmp_path) / "offers")
+def machine(version, tmp_path):
+    return Machine(unpacked(ARCHIVES[version], tmp_path) / "offers")
 
 
 @pytest.fixture
@@ -47,13 +48,13 @@ def used(machine):
     return int(re.search(rf"trainings +(\d+) of {MAX_TRAININGS} used", left)[1])
 
 
-def test_each_study_has_its_state_its_ledger_and_its_share_of_the_record(machine, said, which):
+def test_each_study_has_its_state_its_ledger_and_its_share_of_the_record(machine, said, version):
     assert machine.states() == UNSERVED
     for study, entries in said["entries"].items():
         assert_contains(machine.entries(f"{SITE}/studies/{study}/state"), entries)
     assert used(machine) == BEGUN
     report = machine.site("report")
-    who = "not recorded" if which == "fourth_release" else "account root"
+    who = "not recorded" if version == "0.3.0" else "account root"
     for study, decision in (("finished", "approved"), ("postponed", "approved"), ("unwanted", "declined")):
         assert report.count(f"{study} ({said['digests'][study]}) {decision}, who: {who}") == 1
 
@@ -68,9 +69,9 @@ def test_decisions_can_be_changed_with_the_digests_that_the_steward_was_given(ma
 
 
 @pytest.mark.parametrize("upgraded", [True, False], ids=["upgraded site", "earlier site"])
-def test_a_study_continues_without_a_new_approval(machine, said, which, upgraded, request):
+def test_a_study_continues_without_a_new_approval(machine, said, version, upgraded, release_of):
     """The coordinator has upgraded, and offers the study again, because its controller has another port."""
-    site = machine if upgraded else Machine(machine.folder, request.getfixturevalue(which).environment)
+    site = machine if upgraded else Machine(machine.folder, release_of(version).environment)
     with machine.coordinating("halfway.yaml", "halfway", SITE, "--resume") as run:
         assert machine.offer("halfway") == said["digests"]["halfway"]
         site.site("list")  # This fetches the new address before a learner starts.

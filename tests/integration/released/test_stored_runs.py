@@ -1,5 +1,5 @@
-"""Stored runs continue to the right model: the second release's with frozen tensors, masks and aggregators, and the
-third's with CKKS, with a table, and in a simulation."""
+"""Stored runs continue to the right model: those of 0.2.0.dev with frozen tensors, masks and aggregators, and those
+of 0.2.0 with CKKS, with a table, and in a simulation."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from safetensors.numpy import load_file
 
 from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
 from tests.integration.released.step_learner import STEP
-from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS, STORED_RUNS
-from tests.integration.released.store_third import STORED_THIRD
+from tests.integration.released.store_0_2 import STORED_0_2
+from tests.integration.released.store_0_2_dev import ROUNDS, STORED_0_2_DEV, STORED_ROUNDS
 from tests.support.kernels import compile_once
 
 RESUME = ("--output", "run", "--resume")
@@ -32,18 +32,18 @@ RESTORE = ("--output", "restored", "--from", "archive.tar")
     ],
 )
 def test_a_stored_run_keeps_its_history_and_ends_with_the_right_model(name, options, tmp_path):
-    continue_and_check(unpacked(STORED_RUNS, tmp_path) / name, *options)
+    continue_and_check(unpacked(STORED_0_2_DEV, tmp_path) / name, *options)
 
 
 @pytest.mark.parametrize("options", [RESUME, (*RESTORE, "--key", "run-model.key")], ids=["folder", "archive"])
 def test_a_run_with_ckks_continues_with_its_model_key(options, tmp_path):
-    continue_and_check(unpacked(STORED_THIRD, tmp_path) / "ckks", *options)
+    continue_and_check(unpacked(STORED_0_2, tmp_path) / "ckks", *options)
 
 
 @pytest.mark.parametrize("options", [RESUME, RESTORE], ids=["folder", "archive"])
 def test_a_run_with_a_table_keeps_its_held_out_rows_and_its_statistics(options, tmp_path):
     """With another split, the model would be evaluated on rows that it was trained on."""
-    folder = unpacked(STORED_THIRD, tmp_path) / "table"
+    folder = unpacked(STORED_0_2, tmp_path) / "table"
     before = {file: json.loads(file.read_text()) for file in folder.glob("silo-*.json")}
     assert len(before) == 3
     for file in before:
@@ -61,7 +61,7 @@ def test_a_run_with_a_table_keeps_its_held_out_rows_and_its_statistics(options, 
 
 def test_a_simulation_continues_with_its_time_and_the_state_of_its_clients(tmp_path):
     compile_once()
-    folder = unpacked(STORED_THIRD, tmp_path) / "simulation"
+    folder = unpacked(STORED_0_2, tmp_path) / "simulation"
     summary, simulation = folder / "run" / "summary.json", folder / "run" / "simulation.json"
     rounds, before = json.loads(summary.read_text())["rounds"], json.loads(simulation.read_text())
     options = ("--population", "population.yaml", "--workers", "1", "--set", f"termination.maxRounds={ROUNDS}")

@@ -1,4 +1,4 @@
-"""A script continues with the optimiser, schedule and random numbers that the fifth release has kept for it."""
+"""A script continues with the optimiser, schedule and random numbers that release 0.4.0 has kept for it."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import runpy
 import numpy as np
 from safetensors.numpy import load_file
 
+from tests.integration.released.machine import Machine
 from tests.integration.released.release import unpacked
-from tests.integration.released.store_fifth import RUN_SCRIPT, SCRIPT, STORED_FIFTH
-from tests.integration.released.store_fourth import Machine
-from tests.integration.released.store_runs import STORED_ROUNDS
+from tests.integration.released.store_0_2_dev import STORED_ROUNDS
+from tests.integration.released.store_0_4 import RUN_SCRIPT, SCRIPT, STORED_0_4
 
 
 def test_an_interrupted_script_ends_with_the_model_of_its_run_alone(tmp_path):
-    folder = unpacked(STORED_FIFTH, tmp_path) / "script"
+    folder = unpacked(STORED_0_4, tmp_path) / "script"
     assert any(folder.glob(f"run/**/script-states/{STORED_ROUNDS}-*"))
     Machine(folder).metisfl(*RUN_SCRIPT, "--resume")
 

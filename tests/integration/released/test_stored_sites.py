@@ -1,4 +1,4 @@
-"""What a site of the third release has spent, counted and recorded still counts, wherever it is kept today.
+"""What a site of release 0.2.0 has spent, counted and recorded still counts, wherever it is kept today.
 
 Each stored site has begun three trainings, of which its policy's budget allows five. The tests only use commands.
 """
@@ -15,8 +15,9 @@ import pytest
 import yaml
 
 from metisfl.differential_privacy.accountant import divergences, epsilon_of
+from tests.integration.released.machine import at_home
 from tests.integration.released.release import METISFL, assert_contains, output_of, unpacked
-from tests.integration.released.store_third import NOISE, POLICIES, PRIVATE, STORED_THIRD, at_home
+from tests.integration.released.store_0_2 import NOISE, POLICIES, PRIVATE, STORED_0_2
 from tests.support.encrypted import get
 from tests.support.in_process import SECONDS, controller, federation
 
@@ -27,7 +28,7 @@ REFUSED, AGAINST_POLICY = 5, 8
 
 @pytest.fixture
 def sites(tmp_path):
-    return unpacked(STORED_THIRD, tmp_path) / "sites"
+    return unpacked(STORED_0_2, tmp_path) / "sites"
 
 
 def edit_spec(file, **fields):

@@ -1,4 +1,7 @@
-"""Learners whose results show what was kept of a run. They also run with the third release."""
+"""Learners whose results show what was kept of a run. They also run with release 0.2.0.
+
+The specs in stored archives name this module, so it keeps its name.
+"""
 
 import json
 from pathlib import Path

@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from tests.integration.released.store_runs import MASKS
+from tests.integration.released.store_0_2_dev import MASKS
 
 _TERMS = {"terms": ["arm", "age"]}
 ANALYSES = [

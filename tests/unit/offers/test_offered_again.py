@@ -115,7 +115,7 @@ def test_a_steward_reads_that_declining_a_cleaned_study_is_not_told(staged):
     assert stage.heard == {study.id: State.ENDED}
 
 
-def replaced_in_the_fourth_release(stage, decided, reached):
+def replaced_in_release_0_3_0(stage, decided, reached):
     """Returns two runs with one name and other code. The first was approved, and the second has taken its files."""
     first = stage.receive("run-1", "heart").offer
     second, folder, now = with_other_code(stage, lambda: stage.receive("run-2", "heart")), stage.folder, first.issued
@@ -133,7 +133,7 @@ def replaced_in_the_fourth_release(stage, decided, reached):
 
 def test_code_that_was_left_before_the_upgrade_does_not_approve_itself(staged):
     stage = staged(approval="KnownCode")
-    first, _ = replaced_in_the_fourth_release(stage, State.LEFT, State.LEFT)
+    first, _ = replaced_in_release_0_3_0(stage, State.LEFT, State.LEFT)
     other = stage.receive("lung")
     stage.service.attend()
     assert stage.state(other) is State.WAITING
@@ -142,7 +142,7 @@ def test_code_that_was_left_before_the_upgrade_does_not_approve_itself(staged):
 
 def test_the_end_of_a_replaced_run_is_not_the_end_of_its_successor(staged):
     stage = staged()
-    first, second = replaced_in_the_fourth_release(stage, State.APPROVED, State.ENDED)
+    first, second = replaced_in_release_0_3_0(stage, State.APPROVED, State.ENDED)
     stage.command("decline", "heart")
     stage.settle()
     assert stage.heard == {second.id: "Declined"}
@@ -183,7 +183,7 @@ def test_the_report_does_not_say_that_nothing_was_sent_if_an_ended_study_has_los
 
 def test_the_ledger_of_a_replaced_run_is_not_that_of_its_successor(staged):
     stage = staged()
-    replaced_in_the_fourth_release(stage, State.APPROVED, State.ENDED)
+    replaced_in_release_0_3_0(stage, State.APPROVED, State.ENDED)
     (state := stage.place(SITE, "heart") / "state").mkdir(parents=True)
     LedgerFile(state / "ledger.jsonl").append("update", {"bytes": 250})
     printed = stage.command("report")

@@ -1,8 +1,8 @@
-"""Writes `stored_fifth.tar.xz`: what the fifth release, 0.4.0, leaves on a disk, and what it offers to programs.
+"""Writes `stored_0_4.tar.xz`: what release 0.4.0 leaves on a disk, and what it offers to programs.
 
-    python -m tests.integration.released.store_fifth
+    python -m tests.integration.released.store_0_4
 
-The archive has the folders that `store_fourth` lists. In them, the site `c` has also recorded its row sets. The folder
+The archive has the folders that `store_0_3` lists. In them, the site `c` has also recorded its row sets. The folder
 `script` has a run of `kept_script` that was interrupted in its third round.
 """
 
@@ -11,21 +11,21 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.integration.released.release import FIFTH_RELEASE
-from tests.integration.released.store_fourth import STORED_FOURTH, Machine, storing, write_document
-from tests.integration.released.store_runs import ROUNDS, STORED_ROUNDS
+from tests.integration.released.machine import Machine, write_document
+from tests.integration.released.store_0_2_dev import ROUNDS, STORED_ROUNDS
+from tests.integration.released.store_0_3 import STORED_0_3, storing
 from tests.support.waiting import eventually
 
-STORED_FIFTH = Path(__file__).with_name("stored_fifth.tar.xz")
-ARCHIVES = {"fourth_release": STORED_FOURTH, "fifth_release": STORED_FIFTH}
-"""Each key is the name of the fixture that provides the release's code."""
+STORED_0_4 = Path(__file__).with_name("stored_0_4.tar.xz")
+ARCHIVES = {"0.3.0": STORED_0_3, "0.4.0": STORED_0_4}
+"""The archives that have the folders of `store_0_3`, by version."""
 
 SCRIPT = Path(__file__).with_name("kept_script.py")
 RUN_SCRIPT = ("run", "federation.yaml", "--output", "run", "--no-progress")
 
 
 def main() -> None:
-    with storing(FIFTH_RELEASE, STORED_FIFTH) as (release, stored):
+    with storing("0.4.0", STORED_0_4) as (release, stored):
         _script(Machine(stored / "script", release.environment))
 
 

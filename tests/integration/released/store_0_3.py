@@ -1,6 +1,6 @@
-"""Writes `stored_fourth.tar.xz`: what the fourth release leaves on a disk, and what it offers to programs.
+"""Writes `stored_0_3.tar.xz`: what release 0.3.0 leaves on a disk, and what it offers to programs.
 
-    python -m tests.integration.released.store_fourth
+    python -m tests.integration.released.store_0_3
 
 | folder | content |
 |---|---|
@@ -9,42 +9,38 @@
 | `offers` | a coordinator, an inbox, and a site with a study in each of `STATES`. The site was killed in a training |
 | `interface.json` | commands, Python names, REST paths and fields, as `interface` describes them |
 
-The archive has the keys of these runs, which protect nothing. `fourth_hooks` keeps their certificates from expiring.
+The archive has the keys of these runs, which protect nothing. `storing_hooks` keeps their certificates from expiring.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-import os
 import re
 import shutil
 import signal
 import tarfile
 from collections.abc import Iterator
-from contextlib import ExitStack, chdir, contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from tempfile import NamedTemporaryFile, TemporaryDirectory
+from tempfile import TemporaryDirectory
 
 import httpx
 import yaml
-from click.testing import CliRunner
 
-from metisfl.cli.main import main as command_line
 from tests.integration.released import interface, used_names
-from tests.integration.released.release import FOURTH_RELEASE, METISFL, ROOT, Release, output_of, release_in
-from tests.integration.released.store import read
-from tests.integration.released.store_runs import LEARNER, MASKS, ROUNDS, STORED_ROUNDS
-from tests.integration.released.store_third import PRIVATE, at_home
+from tests.integration.released.machine import SITE, Machine, write_document
+from tests.integration.released.release import COMMITS, ROOT, Release, release_in
+from tests.integration.released.store_0_1 import read
+from tests.integration.released.store_0_2 import PRIVATE
+from tests.integration.released.store_0_2_dev import LEARNER, MASKS, ROUNDS, STORED_ROUNDS
 from tests.integration.released.trial import JOIN, POLICY, TRIAL, write_sites
-from tests.support import commands
 from tests.support.waiting import eventually
 
-STORED_FOURTH = Path(__file__).with_name("stored_fourth.tar.xz")
+STORED_0_3 = Path(__file__).with_name("stored_0_3.tar.xz")
 INTERRUPTED = {"odds": 3, "hazards": 3, "risk": 5, "spread": 2}
 """The step of each analysis that the site did not answer."""
 
-SITE = "north"
 MAX_TRAININGS = 20
 _GROUPS = [{"name": name, "external": True, "maxLearners": 1} for name in (SITE, "south", "west")]
 _STEPS = {
@@ -62,7 +58,6 @@ STUDIES = {
 """The offer of `unread` is only in the inbox."""
 
 STATES = {"finished": "ended", "halfway": "running", "postponed": "paused", "unwanted": "declined", "unread": "waiting"}
-_RUN_OPTIONS = ("--listen", "127.0.0.1:0", "--startup-timeout", "3600")
 _SCHEMAS = """
 import json
 from metisfl.offers.settings import Site
@@ -77,78 +72,6 @@ print(json.dumps(commands(main)))
 """
 
 
-class Machine:
-    """Runs commands in `folder`, which is also their home directory."""
-
-    def __init__(self, folder: Path, environment: dict[str, str] | None = None) -> None:
-        """`environment`: that of a release, or None for today's code."""
-        # Compiled kernels stay where they are, because compiling takes longer than a test.
-        cache = {"XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")}
-        self.folder, self.environment = folder, at_home(folder, environment or dict(os.environ)) | cache
-        self._is_today = environment is None
-
-    def metisfl(self, *arguments: str) -> str:
-        return output_of([*METISFL, *arguments], self.folder, self.environment)
-
-    def at_once(self, *arguments: str) -> str:
-        """`metisfl` for a command that ends at once. Today's code runs in this process, which saves its imports."""
-        if not self._is_today:
-            return self.metisfl(*arguments)
-        with chdir(self.folder):
-            variables = dict.fromkeys(os.environ) | self.environment
-            result = CliRunner().invoke(command_line, arguments, env=variables, catch_exceptions=False)
-        assert result.exit_code == 0, result.output
-        return result.stdout
-
-    @contextmanager
-    def running(self, *arguments: str, end: int = signal.SIGINT, **variables: str) -> Iterator[commands.Command]:
-        """A command that gets the signal `end` when the block is left."""
-        # `start` adds to this process's environment, in which each test has a folder for records.
-        environment = self.environment | variables | {"XDG_STATE_HOME": str(self.folder / ".local" / "state")}
-        with NamedTemporaryFile() as log:
-            process = commands.start(
-                arguments, self.folder, Path(log.name), environment=environment, forked=self._is_today
-            )
-            try:
-                yield process
-            finally:
-                process.send_signal(end)
-                try:
-                    process.wait(60)
-                finally:
-                    process.kill()
-                    print(log.read().decode())
-
-    @contextmanager
-    def coordinating(self, file: str, output: str, site: str, *options: str) -> Iterator[commands.Command]:
-        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port."""
-        bundle = self.folder / output / "bundles" / f"{site}.yaml"
-        bundle.unlink(missing_ok=True)
-        with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:
-            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started", 100)
-            assert bundle.exists()
-            yield run
-
-    def offer(self, study: str) -> str:
-        """Returns the digest that a steward types."""
-        said = self.at_once("offer", study, "--sites", "cards", "--sign", "signing", "--to", "inbox", "--code", "code")
-        return re.search(rf"{SITE}: offered {study} as (\w+)", said)[1]
-
-    def site(self, *arguments: str) -> str:
-        return self.at_once("site", *arguments, "--dir", SITE)
-
-    def states(self) -> dict[str, str]:
-        return dict(line.split()[:2] for line in self.site("list").splitlines()[1:])
-
-    def entries(self, state_dir: str) -> list[dict]:
-        return [json.loads(line) for line in self.at_once("ledger", state_dir, "--json").splitlines()]
-
-
-def write_document(file: Path, kind: str, spec: dict, name: str | None = None) -> None:
-    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": kind} | ({"metadata": {"name": name}} if name else {})
-    file.write_text(yaml.safe_dump(head | {"spec": spec}))
-
-
 def write_trial(folder: Path, **spec: object) -> None:
     write_sites(folder)
     write_document(folder / "federation.yaml", "Federation", TRIAL | spec, "trial")
@@ -156,21 +79,21 @@ def write_trial(folder: Path, **spec: object) -> None:
 
 
 def main() -> None:
-    with storing(FOURTH_RELEASE, STORED_FOURTH):
+    with storing("0.3.0", STORED_0_3):
         pass
 
 
 @contextmanager
-def storing(commit: str, file: Path) -> Iterator[tuple[Release, Path]]:
+def storing(version: str, file: Path) -> Iterator[tuple[Release, Path]]:
     """Write the archive `file` with a release's code. The block can add to the folder that is archived."""
     with TemporaryDirectory() as temporary:
-        release, stored = release_in(Path(temporary) / "release", commit), Path(temporary) / "stored"
-        shutil.copy(Path(__file__).with_name("fourth_hooks.py"), release.folder / "core" / "sitecustomize.py")
+        release, stored = release_in(Path(temporary) / "release", version), Path(temporary) / "stored"
+        shutil.copy(Path(__file__).with_name("storing_hooks.py"), release.folder / "core" / "sitecustomize.py")
         for folder in ("analyses/complete", "offers/cards", "offers/inbox", "offers/code"):
             (stored / folder).mkdir(parents=True)
         openapi = _analyses(Machine(stored / "analyses" / "complete", release.environment))
         _offers(Machine(stored / "offers", release.environment))
-        (stored / "interface.json").write_text(json.dumps(_interface(release, commit, openapi)))
+        (stored / "interface.json").write_text(json.dumps(_interface(release, COMMITS[version], openapi)))
         yield release, stored
         _make_paths_relative(stored)
         with tarfile.open(file, "w:xz") as archive:

@@ -1,6 +1,6 @@
-"""Writes `stored_runs.tar.gz`: folders of runs of the second release, each interrupted in its third round.
+"""Writes `stored_0_2_dev.tar.gz`: folders of runs of release 0.2.0.dev, each interrupted in its third round.
 
-    python -m tests.integration.released.store_runs
+    python -m tests.integration.released.store_0_2_dev
 
 Beside each folder `run` are its Federation file, an archive, and what the controller said of its rounds. No keys are
 kept, so a resumed run issues new certificates.
@@ -21,11 +21,11 @@ import httpx
 import yaml
 
 from metisfl.api.access import token_headers
-from tests.integration.released.release import SECOND_RELEASE, Release, release_in
-from tests.integration.released.store import read
+from tests.integration.released.release import Release, release_in
+from tests.integration.released.store_0_1 import read
 from tests.support.waiting import eventually
 
-STORED_RUNS = Path(__file__).with_name("stored_runs.tar.gz")
+STORED_0_2_DEV = Path(__file__).with_name("stored_0_2_dev.tar.gz")
 LEARNER = Path(__file__).with_name("step_learner.py")
 STORED_ROUNDS, ROUNDS = 2, 4
 
@@ -39,8 +39,8 @@ SPECS = {
 
 
 def main() -> None:
-    with TemporaryDirectory() as temporary, tarfile.open(STORED_RUNS, "w:gz") as stored:
-        release = release_in(Path(temporary) / "release", SECOND_RELEASE)
+    with TemporaryDirectory() as temporary, tarfile.open(STORED_0_2_DEV, "w:gz") as stored:
+        release = release_in(Path(temporary) / "release", "0.2.0.dev")
         for name, spec in SPECS.items():
             folder = Path(temporary) / name
             folder.mkdir()

@@ -1,4 +1,4 @@
-"""The `sitecustomize` of a release's processes in `store_fourth` and `store_fifth`. It changes only dates and timing.
+"""The `sitecustomize` of a release's processes in `store_0_3` and `store_0_4`. It changes only dates and timing.
 
 Certificates and offers are valid from 2020 to 2220, so that no test depends on the date. With STALLS_IN_ANALYSIS set to
 `NAME STEP FILE`, a learner creates FILE instead of answering that step.

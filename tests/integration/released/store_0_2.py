@@ -1,10 +1,10 @@
-"""Writes `stored_third.tar.xz`: what the third release leaves on a disk.
+"""Writes `stored_0_2.tar.xz`: what release 0.2.0 leaves on a disk.
 
-    python -m tests.integration.released.store_third
+    python -m tests.integration.released.store_0_2
 
 | folder | content |
 |---|---|
-| `ckks`, `table` | runs as in `store_runs`: one with its model key, one with the rows that its learners got |
+| `ckks`, `table` | runs as in `store_0_2_dev`: one with its model key, one with the rows that its learners got |
 | `simulation` | a complete simulation of two rounds |
 | `sites` | a run with differential privacy, and the home directories of its two sites, killed in their third training |
 """
@@ -23,12 +23,13 @@ from tempfile import TemporaryDirectory
 import numpy as np
 import yaml
 
-from tests.integration.released.release import METISFL, THIRD_RELEASE, Release, release_in
-from tests.integration.released.store import read
-from tests.integration.released.store_runs import LEARNER, STORED_ROUNDS, kept, run_and_interrupt, write_federation
+from tests.integration.released.machine import at_home
+from tests.integration.released.release import METISFL, Release, release_in
+from tests.integration.released.store_0_1 import read
+from tests.integration.released.store_0_2_dev import LEARNER, STORED_ROUNDS, kept, run_and_interrupt, write_federation
 from tests.support.waiting import eventually
 
-STORED_THIRD = Path(__file__).with_name("stored_third.tar.xz")
+STORED_0_2 = Path(__file__).with_name("stored_0_2.tar.xz")
 SILOS = {"learnerGroups": [{"name": "silo", "replicas": 3}]}
 CKKS = {"privacy": {"secureAggregation": {"type": "Ckks"}}}
 TABLE = {
@@ -49,14 +50,14 @@ POLICIES = {"with-dataset": {"dataset": "tumours"}, "without-dataset": {}}
 
 
 def main() -> None:
-    with TemporaryDirectory() as temporary, tarfile.open(STORED_THIRD, "w:xz") as stored:
-        release = release_in(Path(temporary) / "release", THIRD_RELEASE)
+    with TemporaryDirectory() as temporary, tarfile.open(STORED_0_2, "w:xz") as stored:
+        release = release_in(Path(temporary) / "release", "0.2.0")
         for name, store in {"ckks": _ckks, "table": _table, "simulation": _simulation, "sites": _sites}.items():
             folder = Path(temporary) / name
             folder.mkdir()
             store(release, folder)
             stored.add(folder, name, filter=kept)
-    with tarfile.open(STORED_THIRD) as stored:
+    with tarfile.open(STORED_0_2) as stored:
         for entry in stored:
             content = stored.extractfile(entry)
             assert content is None or temporary.encode() not in content.read(), f"{entry.name} has an absolute path"
@@ -72,12 +73,6 @@ def write_tables(folder: Path, learners: list[str]) -> None:
     for site, learner in enumerate(learners):
         ages = np.random.default_rng(site).integers(20, 60 + 10 * site, 60)
         (folder / f"{learner}.csv").write_text("age,row\n" + "".join(f"{age},{row}\n" for row, age in enumerate(ages)))
-
-
-def at_home(folder: Path, environment: dict[str, str]) -> dict[str, str]:
-    """The environment of a site that keeps everything in its default place below `folder`."""
-    others = {name: value for name, value in environment.items() if not name.startswith(("XDG_", "METISFL_"))}
-    return others | {"HOME": str(folder)}
 
 
 def _ckks(release: Release, folder: Path) -> None:

@@ -1,6 +1,6 @@
-"""Writes `stored.tar.gz`: what the first release leaves on a disk, and what it says of it.
+"""Writes `stored_0_1.tar.gz`: what release 0.1.0 leaves on a disk, and what it says of it.
 
-    python -m tests.integration.released.store
+    python -m tests.integration.released.store_0_1
 
 It runs that release's own controller and learners, with TLS, an evaluator and a server optimiser, exports an archive
 between two rounds, and stops the run in the middle of one. No keys are kept.
@@ -20,10 +20,10 @@ from tempfile import TemporaryDirectory
 import httpx
 
 from metisfl.api.access import token_headers
-from tests.integration.released.release import FIRST_RELEASE, ROOT, Release, release_in
+from tests.integration.released.release import ROOT, Release, release_in
 from tests.support.waiting import eventually
 
-STORED = Path(__file__).parent / "stored.tar.gz"
+STORED_0_1 = Path(__file__).parent / "stored_0_1.tar.gz"
 ROUNDS = 5
 FEDERATION = """
 apiVersion: metisfl.dev/v1alpha1
@@ -43,10 +43,10 @@ spec:
 
 def main() -> None:
     with TemporaryDirectory() as folder:
-        release = release_in(Path(folder) / "release", FIRST_RELEASE)
+        release = release_in(Path(folder) / "release", "0.1.0")
         output = Path(folder) / "run"
         _run(release, Path(folder), output)
-        with tarfile.open(STORED, "w:gz") as stored:
+        with tarfile.open(STORED_0_1, "w:gz") as stored:
             for name in ("history.sqlite", "models", "archive.tar", "said.json", "federation.yaml"):
                 stored.add(output / name, name)
 

@@ -1,0 +1,101 @@
+"""Runs the commands of a release, or today's, as a user with a home directory would."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+
+import yaml
+from click.testing import CliRunner
+
+from metisfl.cli.main import main as command_line
+from tests.integration.released.release import METISFL, output_of
+from tests.support import commands
+from tests.support.waiting import eventually
+
+SITE = "north"
+_RUN_OPTIONS = ("--listen", "127.0.0.1:0", "--startup-timeout", "3600")
+
+
+class Machine:
+    """Runs commands in `folder`, which is also their home directory."""
+
+    def __init__(self, folder: Path, environment: dict[str, str] | None = None) -> None:
+        """`environment`: that of a release, or None for today's code."""
+        # Compiled kernels stay where they are, because compiling takes longer than a test.
+        cache = {"XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")}
+        self.folder, self.environment = folder, at_home(folder, environment or dict(os.environ)) | cache
+        self._is_today = environment is None
+
+    def metisfl(self, *arguments: str) -> str:
+        return output_of([*METISFL, *arguments], self.folder, self.environment)
+
+    def at_once(self, *arguments: str) -> str:
+        """`metisfl` for a command that ends at once. Today's code runs in this process, which saves its imports."""
+        if not self._is_today:
+            return self.metisfl(*arguments)
+        with chdir(self.folder):
+            variables = dict.fromkeys(os.environ) | self.environment
+            result = CliRunner().invoke(command_line, arguments, env=variables, catch_exceptions=False)
+        assert result.exit_code == 0, result.output
+        return result.stdout
+
+    @contextmanager
+    def running(self, *arguments: str, end: int = signal.SIGINT, **variables: str) -> Iterator[commands.Command]:
+        """A command that gets the signal `end` when the block is left."""
+        # `start` adds to this process's environment, in which each test has a folder for records.
+        environment = self.environment | variables | {"XDG_STATE_HOME": str(self.folder / ".local" / "state")}
+        with NamedTemporaryFile() as log:
+            process = commands.start(
+                arguments, self.folder, Path(log.name), environment=environment, forked=self._is_today
+            )
+            try:
+                yield process
+            finally:
+                process.send_signal(end)
+                try:
+                    process.wait(60)
+                finally:
+                    process.kill()
+                    print(log.read().decode())
+
+    @contextmanager
+    def coordinating(self, file: str, output: str, site: str, *options: str) -> Iterator[commands.Command]:
+        """`metisfl run` on a free port. The block begins when the bundle of `site` names that port."""
+        bundle = self.folder / output / "bundles" / f"{site}.yaml"
+        bundle.unlink(missing_ok=True)
+        with self.running("run", file, "--output", output, "--no-progress", *_RUN_OPTIONS, *options) as run:
+            eventually(lambda: bundle.exists() or run.poll() is not None, f"{output} has started", 100)
+            assert bundle.exists()
+            yield run
+
+    def offer(self, study: str) -> str:
+        """Returns the digest that a steward types."""
+        said = self.at_once("offer", study, "--sites", "cards", "--sign", "signing", "--to", "inbox", "--code", "code")
+        return re.search(rf"{SITE}: offered {study} as (\w+)", said)[1]
+
+    def site(self, *arguments: str) -> str:
+        return self.at_once("site", *arguments, "--dir", SITE)
+
+    def states(self) -> dict[str, str]:
+        return dict(line.split()[:2] for line in self.site("list").splitlines()[1:])
+
+    def entries(self, state_dir: str) -> list[dict]:
+        return [json.loads(line) for line in self.at_once("ledger", state_dir, "--json").splitlines()]
+
+
+def write_document(file: Path, kind: str, spec: dict, name: str | None = None) -> None:
+    head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": kind} | ({"metadata": {"name": name}} if name else {})
+    file.write_text(yaml.safe_dump(head | {"spec": spec}))
+
+
+def at_home(folder: Path, environment: dict[str, str]) -> dict[str, str]:
+    """The environment of a site that keeps everything in its default place below `folder`."""
+    others = {name: value for name, value in environment.items() if not name.startswith(("XDG_", "METISFL_"))}
+    return others | {"HOME": str(folder)}
