@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import runpy
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from helm_python import Chart
 from helm_python.chart import lint
 from helm_python.errors import HelmError
 
+from hack._generate import chart_readme
 from metisfl import __version__
 from metisfl_driver.cluster.crd import crd
 from metisfl_operator.settings import Settings as OperatorSettings
@@ -205,7 +205,7 @@ def test_every_value_is_in_the_schema_and_explained(chart: Chart, root: Path) ->
         return found
 
     text = (root / "charts" / "metisfl" / "values.yaml").read_text()
-    explained = dict(runpy.run_path(str(root / "hack" / "chart-readme"))["documented"](text))
+    explained = dict(chart_readme.documented(text))
     values = yaml.safe_load(text)
     assert paths(values) == list(explained)
     chart.validate_schema(values)
@@ -214,7 +214,7 @@ def test_every_value_is_in_the_schema_and_explained(chart: Chart, root: Path) ->
 def test_the_readme_tells_of_these_values(root: Path) -> None:
     chart = root / "charts" / "metisfl"
     written = (chart / "README.md").read_text()
-    assert written == runpy.run_path(str(root / "hack" / "chart-readme"))["readme"](chart), "run hack/chart-readme"
+    assert written == chart_readme.readme(chart), "run hack/chart-readme"
 
 
 def environment(objects: list[dict[str, Any]]) -> dict[str, str]:

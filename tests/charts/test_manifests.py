@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import runpy
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from hack._generate.manifests import manifests
 from metisfl.spec import parse_federation
 
 ROOT = Path(__file__).parents[2]
-GENERATED: dict[str, str] = runpy.run_path(str(ROOT / "hack" / "manifests"))["manifests"]()
+GENERATED = manifests()
 SAMPLES = sorted((ROOT / "manifests" / "samples").glob("*.yaml"))
 
 

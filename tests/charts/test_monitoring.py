@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import runpy
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import yaml
 from helm_python import Chart
 from prometheus_client import CollectorRegistry
 
+from hack._generate.dashboards import dashboards
 from metisfl.logs import logger
 from metisfl_controller.metrics import ControllerMetrics
 from metisfl_operator.metrics import OperatorMetrics
@@ -21,7 +21,7 @@ from metisfl_operator.metrics import OperatorMetrics
 Render = Callable[..., list[dict[str, Any]]]
 
 ROOT = Path(__file__).parents[2]
-DASHBOARDS: dict[str, str] = runpy.run_path(str(ROOT / "hack" / "dashboards"))["dashboards"]()
+DASHBOARDS = dashboards()
 EVERYTHING = {"metrics": {"monitor": {"enabled": True}}, "rules": {"enabled": True}, "dashboards": {"enabled": True}}
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import runpy
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ from helm_python import Chart
 from helm_python.chart import lint
 from helm_python.errors import HelmError
 
+from hack._generate import chart_readme
 from metisfl.sites.policy import PolicySpec, read_policy
 from metisfl_cli.commands.join import join
 from metisfl_site.offers.folder import SiteFolder
@@ -177,9 +177,8 @@ def test_unknown_and_wrong_values_are_refused(site: Chart, values: dict[str, Any
 
 
 def test_the_readme_tells_of_these_values(root: Path) -> None:
-    tool = runpy.run_path(str(root / "hack" / "chart-readme"))
     chart = root / "charts" / "metisfl-site"
-    assert (chart / "README.md").read_text() == tool["readme"](chart), "run hack/chart-readme"
+    assert (chart / "README.md").read_text() == chart_readme.readme(chart), "run hack/chart-readme"
 
 
 def test_a_standing_site_serves_its_settings_and_refuses_values_that_it_would_ignore(
@@ -229,5 +228,5 @@ def test_mistakes_in_the_spec_of_a_site_are_refused(site: Chart, standing: Any, 
 
 
 def test_the_schema_of_a_site_is_up_to_date(root: Path) -> None:
-    tool, chart = runpy.run_path(str(root / "hack" / "chart-readme")), root / "charts" / "metisfl-site"
-    assert (chart / "values.schema.json").read_text() == tool["site_schema"](chart), "run hack/chart-readme"
+    chart = root / "charts" / "metisfl-site"
+    assert (chart / "values.schema.json").read_text() == chart_readme.site_schema(chart), "run hack/chart-readme"

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import ast
 import re
-import runpy
 from enum import StrEnum
 from pathlib import Path
 
 import pytest
 
+from hack._generate.api_docs import api_docs, documented, warnings_docs
 from metisfl.api.reasons import RunReason
 from metisfl.api.warnings import WarningReason
 from metisfl.spec.status import ConditionType
@@ -19,22 +19,19 @@ from metisfl_operator.reconcile.reasons import Reason
 
 ROOT = Path(__file__).parents[2]
 CONTROLLER = ROOT / "controller_service" / "metisfl_controller"
-SCRIPT = runpy.run_path(str(ROOT / "hack" / "api-docs"))
 
 
 def test_the_page_is_up_to_date() -> None:
-    assert (ROOT / "docs" / "reference" / "api.md").read_text() == SCRIPT["api_docs"](), "stale: run hack/api-docs"
+    assert (ROOT / "docs" / "reference" / "api.md").read_text() == api_docs(), "stale: run hack/api-docs"
 
 
 def test_the_table_of_warnings_is_up_to_date() -> None:
-    assert (ROOT / "docs" / "reference" / "warnings.md").read_text() == SCRIPT["warnings_docs"](), (
-        "stale: run hack/api-docs"
-    )
+    assert (ROOT / "docs" / "reference" / "warnings.md").read_text() == warnings_docs(), "stale: run hack/api-docs"
 
 
 @pytest.mark.parametrize("words", [ConditionType, Reason, RunReason, WarningReason], ids=lambda words: words.__name__)
 def test_every_word_is_explained(words: type[StrEnum]) -> None:
-    assert [word for word, meaning in SCRIPT["documented"](words).items() if not meaning] == []
+    assert [word for word, meaning in documented(words).items() if not meaning] == []
 
 
 def test_the_controller_uses_every_documented_reason() -> None:

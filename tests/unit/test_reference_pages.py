@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import re
-import runpy
 from pathlib import Path
 
 import pytest
+
+from hack._generate import compatibility_docs, metrics_docs, python_docs
 
 ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize(
-    ("script", "function"),
-    [("python-docs", "python_docs"), ("compatibility-docs", "compatibility_docs"), ("metrics-docs", "page")],
+    ("file", "generate"),
+    [
+        pytest.param(python_docs.TARGET, python_docs.python_docs, id="python-docs"),
+        pytest.param(compatibility_docs.TARGET, compatibility_docs.compatibility_docs, id="compatibility-docs"),
+        pytest.param(metrics_docs.TARGET, metrics_docs.page, id="metrics-docs"),
+    ],
 )
-def test_a_generated_page_is_up_to_date(script, function):
-    names = runpy.run_path(str(ROOT / "hack" / script))
-    assert names["TARGET"].read_text() == names[function](), f"stale: run hack/{script}"
+def test_a_generated_page_is_up_to_date(file, generate):
+    assert file.read_text() == generate(), "stale: run make generate"
 
 
 def test_the_rest_page_lists_exactly_the_controllers_routes():

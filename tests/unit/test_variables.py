@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import runpy
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import pytest
 
+from hack._generate import settings_docs
 from metisfl.variables import ControllerVariable, LearnerVariable, OperatorVariable, Variable
 from metisfl_controller.settings import Settings as ControllerSettings
 from metisfl_learner.process.settings import Settings as LearnerSettings
@@ -99,5 +99,5 @@ def test_required_variables_are_required(process: type[Variable]) -> None:
 
 
 def test_the_page_is_up_to_date() -> None:
-    page = runpy.run_path(str(ROOT / "hack" / "settings-docs"))["page"]()
+    page = settings_docs.page()
     assert (ROOT / "docs" / "reference" / "settings.md").read_text() == page, "stale: run hack/settings-docs"

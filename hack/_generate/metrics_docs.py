@@ -1,0 +1,53 @@
+"""Write the tables in docs/reference/metrics.md from the Prometheus metrics and their help texts."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry
+
+from metisfl.logs import logger
+from metisfl_controller.metrics import ControllerMetrics
+from metisfl_operator.metrics import OperatorMetrics
+from metisfl_operator.watching.resync import WatchedFederation
+
+from . import ROOT
+
+TARGET = ROOT / "docs" / "reference" / "metrics.md"
+
+
+def page() -> str:
+    """The page's text with tables that are up to date."""
+    text = TARGET.read_text(encoding="utf-8")
+    for process, registry in registries().items():
+        begin, end = f"<!-- {process}: written by hack/metrics-docs -->\n", f"<!-- end of {process} -->\n"
+        text = text[: text.index(begin) + len(begin)] + table(registry) + text[text.index(end) :]
+    return text
+
+
+def registries() -> dict[str, CollectorRegistry]:
+    """Each metric gets a sample, because only samples show their labels."""
+    controller = ControllerMetrics(CollectorRegistry(), "docs", logger("docs"))
+    controller.learners("ready", 1)
+    controller.evaluators("working", 1)
+    controller.privacy(1, 3, incomplete=False)
+    controller.model_metric("accuracy", 0.5, "Learners")
+    controller.learner_metrics("a-0", {"accuracy": 0.5})
+    operator = OperatorMetrics(CollectorRegistry())
+    conditions = (("Queued", "True", "Pending"),)
+    queued = WatchedFederation(generation=1, state="queued", queued="Pending", conditions=conditions)
+    operator.follow(lambda: {("docs", "docs"): queued}, lambda: 0.0)
+    return {"controller": controller.registry, "operator": operator.registry}
+
+
+def table(registry: CollectorRegistry) -> str:
+    rows = ["| name | type | labels | meaning |", "|---|---|---|---|"]
+    for metric in registry.collect():
+        if not metric.samples:
+            raise ValueError(f"{metric.name} has no sample; give it one in `registries` of {__file__}")
+        name = f"{metric.name}_total" if metric.type == "counter" else metric.name
+        labels = ", ".join(f"`{label}`" for label in metric.samples[0].labels if label not in {"federation", "le"})
+        rows.append(f"| `{name}` | {metric.type} | {labels} | {metric.documentation} |")
+    return "\n".join(rows) + "\n"
+
+
+def main() -> None:
+    TARGET.write_text(page(), encoding="utf-8")

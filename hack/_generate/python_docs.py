@@ -1,0 +1,122 @@
+"""Write docs/reference/python-api.md from docstrings. The source is only parsed, so no framework is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import griffe
+
+from . import ROOT
+
+TARGET = ROOT / "docs" / "reference" / "python-api.md"
+_HEAD = """\
+# Python API
+
+`hack/python-docs` generates this page from the docstrings. For an introduction, see [learners](../learners/writing.md)
+and [Python and notebooks](../start/python.md). Modules that are not listed here are internal, and may change with any
+release.
+"""
+_ADAPTERS = ("numpy", "torch", "lightning", "transformers", "keras", "jax", "sklearn", "flower")
+MODULES = (
+    "metisfl",
+    "metisfl.extensions",
+    "metisfl_learner",
+    "metisfl_learner.partitioning",
+    "metisfl_learner.pooling",
+    "metisfl_learner.script",
+    "metisfl_learner.tables",
+    *(f"metisfl_learner.adapters.{name}" for name in _ADAPTERS),
+)
+_WIDTH = 100
+
+
+def python_docs() -> str:
+    """The whole page."""
+    folders = [ROOT / name for name in ("core", "learner_image", "driver", "simulation")]
+    loader = griffe.GriffeLoader(search_paths=folders, allow_inspection=False)
+    for package in ("metisfl", "metisfl_learner", "metisfl_driver", "metisfl_simulation"):
+        loader.load(package)
+    parts, described = [_HEAD], set()
+    for path in MODULES:
+        module = loader.modules_collection[path]
+        parts += [f"## `{path}`\n", *_text(module)]
+        for name, member in _public(module):
+            if member.path not in described:
+                described.add(member.path)
+                parts += [f"### `{name}`\n", *(_class(member) if member.is_class else _function(member))]
+    return "\n".join(parts)
+
+
+def _public(module: griffe.Module) -> Iterator[tuple[str, griffe.Object]]:
+    """The classes and functions in `__all__` or, without it, those that the module defines."""
+    own = [name for name, member in module.members.items() if not member.is_alias and not name.startswith("_")]
+    for name in map(str, module.exports or own):
+        member = module.members[name]
+        target = member.final_target if member.is_alias else member
+        if target.is_class or target.is_function:
+            yield name, target
+
+
+def _class(definition: griffe.Class) -> Iterator[str]:
+    bases = f"({', '.join(map(str, definition.bases))})" if definition.bases else ""
+    constructor = definition.members.get("__init__")
+    lines = [f"class {definition.name}{bases}"]
+    if constructor is not None and "dataclass" not in definition.labels:
+        lines.append(_signature(constructor, definition.name))
+    yield _code("\n".join(lines))
+    yield from _text(definition)
+    members = [each for name, each in definition.members.items() if not name.startswith("_") and not each.is_alias]
+    attributes = [each for each in members if each.is_attribute and _is_listed(each, definition)]
+    if attributes:
+        rows = (
+            f"| `{each.name}` | {_cell(each.annotation, code=True)} | {_cell(*_text(each))} |" for each in attributes
+        )
+        yield "\n".join(("| attribute | type | meaning |", "|---|---|---|", *rows, ""))
+    for method in members:
+        if method.is_function and method.docstring:
+            yield from _function(method)
+
+
+def _is_listed(attribute: griffe.Attribute, owner: griffe.Class) -> bool:
+    """A field of a dataclass is internal if it has no docstring and is left out of the class's repr."""
+    if attribute.docstring:
+        return True
+    return "dataclass" in owner.labels and "repr=False" not in str(attribute.value)
+
+
+def _function(function: griffe.Function) -> Iterator[str]:
+    yield _code(_signature(function, f"def {function.name}", function.returns))
+    yield from _text(function)
+
+
+def _signature(function: griffe.Function, name: str, returns: object = None) -> str:
+    words: list[str] = []
+    for parameter in function.parameters:
+        kind = parameter.kind
+        if kind is griffe.ParameterKind.keyword_only and not any(word.startswith("*") for word in words):
+            words.append("*")
+        stars = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}.get(kind, "")
+        annotation = f": {parameter.annotation}" if parameter.annotation else ""
+        default = f" = {parameter.default}" if parameter.default is not None and not stars else ""
+        if parameter.name not in ("self", "cls"):
+            words.append(f"{stars}{parameter.name}{annotation}{default}")
+    end = f") -> {returns}" if returns else ")"
+    line = f"{name}({', '.join(words)}{end}"
+    return line if len(line) <= _WIDTH else "\n".join((f"{name}(", *(f"    {word}," for word in words), end))
+
+
+def _code(text: str) -> str:
+    return f"```py\n{text}\n```\n"
+
+
+def _text(member: griffe.Object) -> list[str]:
+    return [f"{member.docstring.value}\n"] if member.docstring else []
+
+
+def _cell(value: object = None, *, code: bool = False) -> str:
+    text = " ".join(str(value or "").split()).replace("|", "\\|")
+    return f"`{text}`" if code and text else text
+
+
+def main() -> None:
+    TARGET.write_text(python_docs(), encoding="utf-8")

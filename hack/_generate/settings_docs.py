@@ -1,0 +1,33 @@
+"""Write the tables of environment variables in docs/reference/settings.md from metisfl.variables."""
+
+from __future__ import annotations
+
+from metisfl.variables import ControllerVariable, LearnerVariable, OperatorVariable, Variable
+
+from . import ROOT
+
+TARGET = ROOT / "docs" / "reference" / "settings.md"
+TABLES: dict[str, type[Variable]] = {
+    "controller": ControllerVariable,
+    "learner": LearnerVariable,
+    "operator": OperatorVariable,
+}
+
+
+def page() -> str:
+    """The page's text with tables that are up to date."""
+    text = TARGET.read_text(encoding="utf-8")
+    for process, variables in TABLES.items():
+        begin, end = f"<!-- {process}: written by hack/settings-docs -->\n", f"<!-- end of {process} -->\n"
+        before, after = text.index(begin) + len(begin), text.index(end)
+        text = text[:before] + table(variables) + text[after:]
+    return text
+
+
+def table(variables: type[Variable]) -> str:
+    rows = [f"| `{variable}` | {variable.meaning} | {variable.default} |" for variable in variables]
+    return "\n".join(("| variable | meaning | default |", "|---|---|---|", *rows)) + "\n"
+
+
+def main() -> None:
+    TARGET.write_text(page(), encoding="utf-8")
