@@ -233,15 +233,18 @@ class Store:
 
     def _record_fixed_fields(self, federation: Federation, *, adopted: bool) -> None:
         stored = fixed_fields.read_fixed_values(self._database)
+        has_model = self._one("SELECT 1 FROM versions") is not None
         try:
             if adopted:
-                self.changed_fields = fixed_fields.check_adopted(stored, federation)
+                changes = fixed_fields.check_adopted(stored, federation)
             else:
-                has_model = self._one("SELECT 1 FROM versions") is not None
-                self.changed_fields = fixed_fields.check_resumed(stored, federation, has_model=has_model)
+                changes = fixed_fields.check_resumed(stored, federation, has_model=has_model)
         except fixed_fields.FixedFieldsError as error:
             advice = "" if adopted else "; set the earlier values, or use an empty directory"
             raise StateError(f"cannot continue from {self.directory}: {error}{advice}") from error
+        # Before there is a model, no result rests on the earlier values. Analyses have results without a model.
+        if has_model or federation.spec.analyses:
+            self.changed_fields = changes
         fixed_fields.write_fixed_values(self._database, fixed_fields.fixed_values(federation))
 
     def close(self) -> None:

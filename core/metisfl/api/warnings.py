@@ -39,8 +39,9 @@ class WarningReason(StrEnum):
     four times the lowest loss. If the training loss has risen too, 1.5 times the lowest loss is enough. (4) The
     training loss has grown tenfold, and the held-out loss has fallen by less than 10 %. If different learners evaluate
     each version, as with partial participation, a limit of ten times the first loss replaces (2) and (3). The check
-    uses the metric `loss`, or another whose name ends with `loss`, or else the training loss of the first and last
-    round. A run that reports no loss, such as one with private metrics, is not checked."""
+    uses the metric `loss`, or the only metric whose name ends with `loss`, or else the training loss of the first and
+    last round. A run is not checked if it reports no loss, as with private metrics, or several of which none is named
+    `loss`."""
     UPDATE_REFUSED = "UpdateRefused"
     """The controller, or in a swarm the learner that merges, could not use a learner's update."""
     EVALUATION_FAILED = "EvaluationFailed"
@@ -78,10 +79,10 @@ class WarningReason(StrEnum):
     """Swarm: a learner was lost, was late or failed in its turn to merge, so the next learner was asked to merge the
     updates."""
     SETTINGS_CHANGED = "SettingsChanged"
-    """Fields that are normally immutable have changed. Either they differ from the values in the archive or volume
-    claim from which the run continues, or they were edited before the initial model existed. The warning also occurs if
-    `--resume` continues a run with other settings. The message then lists them, with the first round in which they
-    applied."""
+    """Fields that are normally immutable differ from the values in the archive or volume claim from which the run
+    continues, or a study with analyses was edited. The warning also occurs if `--resume` continues a run with other
+    settings. The message then lists them, with the first round in which they applied. Changes before the initial model
+    exists cause no warning."""
     PARTITIONS_CHANGED = "PartitionsChanged"
     """The data is divided differently than in earlier rounds, so rows have moved between learners."""
     EARLIER_PRIVACY_UNKNOWN = "EarlierPrivacyUnknown"

@@ -54,3 +54,12 @@ def test_only_a_loss_up_to_the_final_version_is_judged():
 )
 def test_the_training_loss_distinguishes_a_collapse_from_overfitting(losses, training, warns):
     assert bool(divergence(history(*losses), 2, same_learners=True, training=TrainingLoss(*training))) is warns
+
+
+@pytest.mark.parametrize(("total", "warns"), [("total_loss", False), ("loss", True)])
+def test_among_several_losses_only_the_one_named_loss_is_judged(total, warns):
+    def of_autoencoder(*totals):
+        return {at: {total: Mean(value, 100), "kl_loss": Mean(0.1 + 3 * at, 100)} for at, value in enumerate(totals)}
+
+    assert not divergence(of_autoencoder(20, 12, 9), 2, same_learners=True)
+    assert bool(divergence(of_autoencoder(20, 12, 900), 2, same_learners=True)) is warns

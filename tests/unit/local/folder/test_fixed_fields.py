@@ -81,7 +81,7 @@ def test_before_version_0_fields_can_be_corrected_but_masks_stay(tmp_path):
     with pytest.raises(RunFolderError, match="secureAggregation was"):
         folder.prepare(federation(), resume=True)
     folder.prepare(federation(**MASKS), resume=True)
-    assert changed_fields(folder, uid, MASKS) == ['learner.entrypoint was "typo:Class" and is now "any:Class"']
+    assert changed_fields(folder, uid, MASKS) == []
 
 
 def test_a_group_may_gain_masks_but_not_lose_them(tmp_path):
@@ -156,6 +156,6 @@ def test_a_run_that_is_resumed_with_other_analyses_keeps_no_earlier_results(tmp_
 
 @pytest.mark.parametrize(("names", "told"), [(["age"], "'ticket'"), (["ticket", "age"], "their order")])
 def test_changed_columns_are_named(tmp_path, names, told):
-    folder, uid = started(tmp_path, {"table": {"columns": [{"name": "age"}, {"name": "ticket"}]}}, has_model=False)
+    folder, _ = started(tmp_path, {"table": {"columns": [{"name": "age"}, {"name": "ticket"}]}})
     changed = {"table": {"columns": [{"name": name} for name in names]}}
-    assert changed_fields(folder, uid, changed) == [f"table.columns differ in {told}"]
+    assert changed_fields(folder, "another", changed) == [f"table.columns differ in {told}"]

@@ -86,6 +86,11 @@ def divergence(
 
 
 def loss_name(metrics: Mapping[int, Mapping[str, Mean]]) -> str | None:
-    """The metric `loss`, or else the one with the shortest name that ends with it, such as `val_loss`."""
+    """The metric `loss`, or else the only one whose name ends with it, such as `val_loss`.
+
+    Among several others, none is chosen: one term of a loss, such as `kl_loss`, can rise while the model improves.
+    """
     names = {name for means in metrics.values() for name in means if name.lower().endswith("loss")}
-    return min(sorted(names), key=len, default=None)
+    if "loss" in names:
+        return "loss"
+    return names.pop() if len(names) == 1 else None
