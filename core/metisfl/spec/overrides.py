@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from typing import Any
 
-from metisfl.spec.paths import type_at
-from metisfl.spec.problems import SpecError
+from metisfl.spec.paths import field_paths, keys_of, model_at, type_at
+from metisfl.spec.problems import SpecError, closest
 from metisfl.spec.reading.documents import parse_documents
+
+_SUGGESTIONS = 3
 
 
 def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
@@ -22,13 +26,40 @@ def apply_override(spec: dict[str, Any], override: str, schema: Any) -> None:
     target: Any = spec
     walked: list[str | int] = []
     for key in keys[:-1]:
+        _require_field(schema, walked, key, override)
         step = _step(target, key, override)
         walked.append(step)
         if isinstance(target, dict) and target.get(step) is None:
             target[step] = {}
         target = target[step]
+    _require_field(schema, walked, keys[-1], override)
     last = _step(target, keys[-1], override)
     target[last] = text if type_at(schema, [*walked, last]) is str else _value(text, override)
+
+
+def _require_field(schema: Any, parent: Sequence[str | int], key: str, override: str) -> None:
+    model = model_at(schema, parent)
+    if model is None or key in keys_of(model):
+        return
+    if sibling := closest(key, keys_of(model)):
+        nearest = [".".join(map(str, [*parent, sibling]))]
+    else:
+        nearest = _similar_fields(schema, key)
+    advice = f"did you mean {' or '.join(nearest)}?" if nearest else f"allowed here: {', '.join(keys_of(model))}"
+    raise SpecError([f"--set {override}: unknown field '{key}'; {advice}"])
+
+
+def _similar_fields(schema: Any, key: str) -> list[str]:
+    """The paths of the outermost fields whose name resembles `key`, wherever they are."""
+    paths = [path for path in field_paths(schema) if _resembles(key, path[-1])]
+    paths.sort(key=lambda path: (len(path), path[-1] != key))
+    return [".".join(path) for path in paths[:_SUGGESTIONS]]
+
+
+def _resembles(key: str, name: str) -> bool:
+    """Also accepts the initials of a name, such as lr for learningRate."""
+    initials = name[0] + "".join(re.findall("[A-Z]", name)).lower()
+    return key == initials or closest(key, [name]) is not None
 
 
 def _step(target: Any, key: str, override: str) -> str | int:

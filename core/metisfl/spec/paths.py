@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from types import NoneType, UnionType
 from typing import Annotated, Any, Union, get_args, get_origin
 
@@ -28,6 +28,19 @@ def model_at(root: Any, path: Iterable[str | int]) -> type[BaseModel] | None:
 def keys_of(model: type[BaseModel]) -> list[str]:
     """The keys of a model in YAML."""
     return [field.alias or name for name, field in model.model_fields.items()]
+
+
+def field_paths(root: Any) -> Iterator[tuple[str, ...]]:
+    """The paths of all fields under `root`. The entries of a list are represented by the first, as "0"."""
+    current = _unwrapped(root)
+    if get_origin(current) is list:
+        for path in field_paths(get_args(current)[0]):
+            yield ("0", *path)
+    elif current is not None and _is_model(current):
+        for key in keys_of(current):
+            yield (key,)
+            for path in field_paths(_step(current, key)):
+                yield (key, *path)
 
 
 def _step(current: Any, part: str | int) -> Any | None:

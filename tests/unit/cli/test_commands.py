@@ -123,7 +123,7 @@ def test_run_refuses_a_wrong_override_before_anything_starts(tmp_path: Path) -> 
     path = str(EXAMPLES / "digits" / "federation.yaml")
     result = metisfl("run", path, "--set", "training.epoch=3", "--output", str(tmp_path / "out"))
     assert result.exit_code == 2
-    assert "spec.training.epoch: unknown field; did you mean 'epochs'?" in result.output
+    assert "unknown field 'epoch'; did you mean training.epochs?" in result.output
     assert not (tmp_path / "out").exists()
 
 
