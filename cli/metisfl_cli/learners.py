@@ -24,6 +24,7 @@ from metisfl_driver.local.definition import Definition, DefinitionError
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_learner.exits import ReportedError
 from metisfl_learner.tables.contribution import StatisticsNeeded
+from metisfl_learner.tables.errors import TableError
 from metisfl_learner.tasks.local import LocalTerms
 from metisfl_learner.terms import Terms
 from metisfl_learner.user_code.loading import INTERMEDIARIES
@@ -125,7 +126,9 @@ class _EachMessageOnce(logging.Handler):
 
 
 def _traceback(error: BaseException) -> str:
-    """Empty if the error was only raised in the command line or the learner's package."""
+    """Empty if the error is in a table, or was only raised in the command line or the learner's package."""
+    if isinstance(error, TableError):
+        return ""
     start = error.__traceback__
     while start and start.tb_frame.f_code.co_filename.startswith((*_PACKAGES, *INTERMEDIARIES)):
         start = start.tb_next

@@ -53,8 +53,9 @@ def _why_unknown(text: str, values: Sequence[str], found: Sequence[str], own: Co
     """It lists all values of the column: with the codes 1 and 2 for 0 and 1, mapping only the 2 would merge both."""
     mapping = "|".join(f"{spelling}{ARROW}{value}" for spelling, value in {**own.values, text: "VALUE"}.items())
     return (
-        f"{shown(text)} is none of the values {_listed(values)}; the column has {_listed(sorted(set(found)))}. Correct "
-        f"it, or map each spelling that means another declared value, as in {own.parameter('values', mapping[:1000])}"
+        f"{shown(text)} is none of the values {_listed(values)}; the column has {_listed(sorted(set(found)))}. If it "
+        "is a further category, add it to the column's values in spec.table. Otherwise, correct it, or map each "
+        f"spelling that means another declared value, as in {own.parameter('values', mapping[:1000])}"
         f"{own.missing_advice(text)}"
     )
 
