@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -129,6 +129,8 @@ def simulate(
     except OSError as error:
         raise RunError(f"the simulation cannot continue: {error}") from error
     again = f"metisfl.simulate(…, output={shown_path(folder.root)!r}, resume=True)"
+    # The summary is also read apart from the progress, so it has all warnings.
+    ended = replace(ended, outcome=replace(ended.outcome, shown_warnings=()))
     text = "\n".join(ending_lines(ended, folder, again))
     if ended.outcome.interrupted:
         raise KeyboardInterrupt(text)

@@ -439,7 +439,7 @@ def _check_aggregator(aggregate: int | None, others: int | None, listen: str | N
 def _aggregate(site: Site, learners: int, others: int, listen: str | None, variables: Mapping[str, str]) -> int:
     from rich.console import Console
 
-    from metisfl.display.warnings import warning_lines
+    from metisfl.display.warnings import closing_lines
     from metisfl.exits import LearnerExit
     from metisfl.host.extras import LOCAL
     from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
@@ -471,8 +471,8 @@ def _aggregate(site: Site, learners: int, others: int, listen: str | None, varia
     elif (written := read_outcome(file)) is None or written[0] is JoinOutcome.STOPPED:
         write_outcome(file, JoinOutcome.STOPPED if outcome.interrupted else JoinOutcome.ERROR, outcome.message)
     click.echo(outcome.message, err=True)
-    for line in warning_lines(outcome.warnings):
-        click.echo(f"warning: {line}", err=True)
+    for line in closing_lines(outcome.warnings, outcome.shown_warnings):
+        click.echo(line, err=True)
     if outcome.refused_by is not None:
         return LearnerExit.POLICY
     if variables.get(LearnerVariable.PARK_AFTER_STOP) == "true":

@@ -51,16 +51,17 @@ def follow(cluster: Cluster, name: str) -> int:
     from rich.console import Console
 
     from metisfl.spec import SpecError
-    from metisfl_driver.cluster.formatting import holds, main_condition, warnings
+    from metisfl_driver.cluster.formatting import holds, main_condition
     from metisfl_driver.cluster.watching import ClusterSource, Watch
     from metisfl_driver.display.choice import display_for
 
     with closing(display_for(Console())) as display:
+        watch = Watch(ClusterSource(cluster, name), display)
         try:
-            found = Watch(ClusterSource(cluster, name), display).run()
+            found = watch.run()
         except SpecError as error:
             raise click.ClickException(f"Federation '{name}' is not valid: {error}") from error
         except KeyboardInterrupt:
             return 130
-    click.echo("\n".join([main_condition(found), *warnings(found)]))
+    click.echo("\n".join([main_condition(found), *watch.remaining_warnings(found)]))
     return 1 if holds(found, "Failed") else 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from metisfl.api import WarningDocument
 
@@ -18,13 +18,36 @@ def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
     ]
 
 
+def closing_lines(warnings: Sequence[WarningDocument], shown: Iterable[WarningDocument]) -> list[str]:
+    """The warnings at the end of a run. Those that were `shown` during the run are only named."""
+    printer = NewWarnings(shown)
+    earlier = sorted({each.reason for each in warnings if printer.has_shown(each)})
+    lines = printer.lines(warnings)
+    if earlier:
+        lines.append(f"see the warnings above: {', '.join(earlier)}")
+    return lines
+
+
 class NewWarnings:
     """Finds the warnings that have not been shown yet."""
 
-    def __init__(self) -> None:
-        self._shown: set[tuple[str, str]] = set()
+    def __init__(self, shown: Iterable[WarningDocument] = ()) -> None:
+        self._shown = {(each.reason, each.learner): each for each in shown}
+
+    @property
+    def shown(self) -> list[WarningDocument]:
+        return list(self._shown.values())
+
+    def has_shown(self, warning: WarningDocument) -> bool:
+        return (warning.reason, warning.learner) in self._shown
 
     def lines(self, warnings: Iterable[WarningDocument]) -> list[str]:
-        new = [each for each in warnings if (each.reason, each.learner) not in self._shown]
-        self._shown.update((each.reason, each.learner) for each in new)
-        return [f"warning: {line}" for line in warning_lines(new)]
+        """A message that was shown for one learner is not repeated for another."""
+        known = {(each.reason, each.message) for each in self.shown}
+        new = [each for each in warnings if not self.has_shown(each)]
+        self._shown |= {(each.reason, each.learner): each for each in new}
+        shortened = []
+        for warning in new:
+            is_known = (warning.reason, warning.message) in known
+            shortened.append(warning.model_copy(update={"message": "as above"}) if is_known else warning)
+        return [f"warning: {line}" for line in warning_lines(shortened)]

@@ -14,7 +14,7 @@ from metisfl.display.warnings import NewWarnings
 from metisfl.spec import parse_federation
 from metisfl_driver.cluster import controller, federations
 from metisfl_driver.cluster.access import Cluster, ClusterError, Json
-from metisfl_driver.cluster.formatting import condition, has_ended, holds, main_condition
+from metisfl_driver.cluster.formatting import condition, has_ended, holds, main_condition, warnings
 from metisfl_driver.display.interface import Display, Snapshot
 
 POLL_SECONDS = 1.0
@@ -80,6 +80,11 @@ class Watch:
                 if self.monotonic() - heard > PATIENCE_SECONDS:
                     raise
                 self._note(str(error))
+
+    def remaining_warnings(self, found: Json) -> list[str]:
+        """The lines of the Federation's condition Warnings that `run` has not shown."""
+        shown = tuple(f": {each.message}" for each in self._warnings.shown)
+        return [line for line in warnings(found) if not line.endswith(shown)]
 
     def _show(self, found: Json) -> None:
         if holds(found, "ControllerAvailable"):

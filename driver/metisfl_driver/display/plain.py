@@ -142,16 +142,34 @@ def _round_line(entry: RoundDocument, snapshot: Snapshot, max_seconds: int | Non
     parts = [f"{unit} {entry.number}{total}: {work if took or entry.participants else 'participants are secret'}"]
     parts += [f"merged by {entry.merger}"] if entry.merger else []
     parts += [f"{training_name(name)} {number(value)}" for name, value in entry.train_metrics.items()]
-    parts += [_metric(metric) for metric in entry.metrics]
-    if not entry.metrics:
-        # A version is evaluated in the round after it. Until then, the newest known values belong to an earlier
-        # version.
-        parts += [f"version {metric.version}: {_metric(metric)}" for metric in document.metrics]
-    parts += [f"{evaluators_name(metric.name)} {number(metric.value)}" for metric in entry.evaluator_metrics]
+    version = _shown_version(entry, document)
+    metrics = _metrics_of(version, snapshot)
+    if metrics and version != entry.version:
+        metrics[0] = f"version {version}: {metrics[0]}"
+    parts += metrics
     left = time_left(document, snapshot.rounds, max_seconds, snapshot.now)
     if left is not None and not document.state.final:
         parts.append(f"about {duration(left)} left")
     return ", ".join(parts)
+
+
+def _shown_version(entry: RoundDocument, document: FederationDocument) -> int:
+    """Learners evaluate a version in the round after it. Until then, the line shows the newest that they have."""
+    if entry.metrics or not document.metrics:
+        return entry.version
+    return min(entry.version, document.metrics[0].version)
+
+
+def _metrics_of(version: int, snapshot: Snapshot) -> list[str]:
+    """The learners' metrics of one version, and then the evaluators'."""
+    source: RoundDocument | FederationDocument = snapshot.document  # No round has created version 0.
+    for entry in reversed(snapshot.rounds):
+        if entry.version == version and (entry.metrics or entry.evaluator_metrics):
+            source = entry
+            break
+    of_learners = [_metric(each) for each in source.metrics if each.version == version]
+    of_evaluators = [evaluators_name(_metric(each)) for each in source.evaluator_metrics if each.version == version]
+    return of_learners + of_evaluators
 
 
 def _state_line(document: FederationDocument) -> str:

@@ -86,6 +86,8 @@ def run(
         raise RunError(str(error)) from error
     except OSError as error:
         raise RunError(f"the run cannot continue: {error}") from error
+    # The summary is also read apart from the progress, so it has all warnings.
+    outcome = replace(outcome, shown_warnings=())
     summary = "\n".join(
         result_lines(outcome, folder, f"metisfl.run(…, output={shown_path(folder.root)!r}, resume=True)")
     )

@@ -66,8 +66,6 @@ def run_federation(
     with Interrupts() as interrupts, closing(display):
         try:
             display.open(federation, str(folder.root))
-            for warning in folder.changes.warnings():
-                display.note(f"warning: {warning}")
             with ProcessGroup(folder.logs) as group:
                 if has_built_in_learners(federation) and any(each.pods for each in federation.spec.learner_groups):
                     group.prepare_to_fork(learners_environment(federation, host), tables=bool(federation.spec.table))
@@ -89,11 +87,14 @@ def run_federation(
                     group.stop(limits.stop, lambda: interrupts.impatient)
             outcome = conclude(folder, findings, failure, restarts, time.monotonic() - began, write_report)
             failed = outcome.failed_process or _failed_learner(findings, supervisor)
-            return replace(outcome, failed_process=failed, refused_by=refused_by)
+            return replace(outcome, failed_process=failed, refused_by=refused_by, shown_warnings=session.warnings.shown)
         except Interrupted as interrupt:
-            if session is not None and session.latest is not None:
-                write_text(folder.last_status, session.latest.model_dump_json(by_alias=True))
-            return interrupted(session.latest if session else None, f"stopped by {interrupt}", time.monotonic() - began)
+            latest = session.latest if session else None
+            outcome = interrupted(latest, f"stopped by {interrupt}", time.monotonic() - began)
+            if session is None or session.latest is None:
+                return outcome
+            write_text(folder.last_status, session.latest.model_dump_json(by_alias=True))
+            return replace(outcome, shown_warnings=session.warnings.shown)
 
 
 def interrupted(latest: FederationDocument | None, message: str, seconds: float) -> Outcome:

@@ -134,6 +134,7 @@ class Session:
         self._unsaved = ""
         self.latest: FederationDocument | None = None
         """The last document that the controller returned."""
+        self.warnings = NewWarnings()
 
     def start(self) -> None:
         """Start the controller, and then the learners once it listens."""
@@ -193,7 +194,8 @@ class Session:
         """
         waiting_since: float | None = time.monotonic()
         heard = time.monotonic()
-        log, warnings = RoundLog(), NewWarnings()
+        log = RoundLog()
+        changes = self._folder.changes.warnings()
         while True:
             # Read before the document, so that a learner that exited because the federation has ended is not treated as
             # failed.
@@ -206,7 +208,7 @@ class Session:
                 self._report_deliveries(document)
                 if document.state.final:
                     return
-                for line in warnings.lines(document.warnings):
+                for line in self.warnings.lines([*document.warnings, *changes]):
                     self._display.note(line)
                 if document.state is not FederationState.WAITING_FOR_LEARNERS:
                     waiting_since = None

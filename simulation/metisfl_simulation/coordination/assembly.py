@@ -91,7 +91,8 @@ class Coordination:
             await asyncio.wait({simulating}, timeout=STATUS_SECONDS)
         try:
             with disk_errors(self._request.folder.root):
-                return simulating.result()
+                ended = simulating.result()
+            return replace(ended, outcome=replace(ended.outcome, shown_warnings=self._warnings.shown))
         except asyncio.CancelledError:
             return self._unfinished("Interrupted", "", interrupted=True)
         except (DiskError, DiskFailedError) as error:
@@ -203,6 +204,7 @@ class Coordination:
             seconds=time.monotonic() - self._began,
             interrupted=interrupted,
             warnings=list(committed.warnings) if committed else [],
+            shown_warnings=self._warnings.shown,
         )
         return Ended(outcome)
 

@@ -403,7 +403,7 @@ def test_watch_prints_lines_where_there_is_no_terminal(server: ApiServer, metisf
     assert result.output.splitlines()[-2:] == ["training", "Failed: QuorumNotReached: b-0 was missing"]
 
 
-def test_watch_prints_new_warnings_and_the_final_list(server: ApiServer, metisfl: Metisfl) -> None:
+def test_watch_prints_each_warning_once(server: ApiServer, metisfl: Metisfl) -> None:
     warning = WarningDocument(reason="RowsDropped", learner="a-0", message="[bold]text")
     line = "RowsDropped (a-0): [bold]text"
     complete, warned = ("Complete", "True", "Stopped", "done"), ("Warnings", "True", "WarningsReported", line)
@@ -413,7 +413,7 @@ def test_watch_prints_new_warnings_and_the_final_list(server: ApiServer, metisfl
         f"{PROXY}/rounds?after=0&limit={PAGE}": answer([]),
     }
     lines = metisfl("watch", "digits").output.splitlines()
-    assert lines[-3:] == [f"warning: {line}", "Complete: Stopped: done", f"warning: {line}"]
+    assert lines[-2:] == [f"warning: {line}", "Complete: Stopped: done"]
 
 
 # ---- bundle

@@ -285,7 +285,9 @@ def test_a_round_whose_version_is_not_evaluated_yet_shows_the_newest_values_with
     lines = lines_of(
         PlainDisplay(console), console, [first, replace(first, document=document, rounds=[*first.rounds, fresh])]
     )
-    assert any("round 2/20" in line and "version 1: accuracy 0.6" in line for line in lines)
+    (line,) = (line for line in lines if "round 2/20" in line)
+    assert "version 1: accuracy 0.6, loss 1.98" in line
+    assert line.count("version") == 1
 
 
 def test_quiet_progress_still_tells_of_restarts() -> None:

@@ -12,7 +12,7 @@ from metisfl.api import BestVersion, PrivacyDocument, WarningDocument
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number
-from metisfl.display.warnings import warning_lines
+from metisfl.display.warnings import closing_lines
 from metisfl.text import plural
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -70,6 +70,9 @@ class Outcome:
     """A learner whose site's policy has refused something, whether or not that has ended the run."""
 
     warnings: Sequence[WarningDocument] = ()
+    shown_warnings: Sequence[WarningDocument] = ()
+    """Those that were printed during the run."""
+
     privacy: PrivacyDocument | None = None
     errors: Mapping[str, float] = field(default_factory=dict)
     """The standard errors of private metrics."""
@@ -140,7 +143,7 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     lines += [f"  output   {outcome.output}"] if outcome.output else []
     if outcome.report and folder.publication.exists():
         lines.append(f"these results are for the study's team; rounded ones are in {shown_path(folder.publication)}")
-    lines += [f"warning: {line}" for line in warning_lines(outcome.warnings)]
+    lines += closing_lines(outcome.warnings, outcome.shown_warnings)
     if outcome.final and any(warning.reason == WarningReason.TRACKING_FAILED for warning in outcome.warnings):
         lines.append(f"send the missing metrics with: metisfl track {shlex.quote(shown_path(folder.root))}")
     if not outcome.complete:

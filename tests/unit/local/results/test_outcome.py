@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from metisfl.api import MetricValue, PrivacyDocument, WarningDocument
+from metisfl.display.warnings import NewWarnings
 from metisfl_driver.local.folder.run_folder import RunFolder
 from metisfl_driver.local.results.outcome import Outcome, result_lines
 from metisfl_driver.local.run import interrupted
@@ -65,3 +66,16 @@ def test_an_interrupted_run_shows_the_errors_of_private_metrics_and_what_was_spe
     assert "interrupted after 2 rounds" in text
     assert "0.79 ± 0.021 (version 2)" in text
     assert "ε 2 of 3 for each person" in text
+
+
+def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
+    first, second = (WarningDocument(reason="RowsDropped", learner=name, message="no label") for name in ("a", "b"))
+    late = WarningDocument(reason="ModelDiverged", message="loss has risen")
+    during = NewWarnings()
+    assert during.lines([first]) == ["warning: RowsDropped (a): no label"]
+    assert during.lines([first, second]) == ["warning: RowsDropped (b): as above"]
+    outcome = Outcome(True, True, "", "", 3, 1.0, warnings=[first, second, late], shown_warnings=during.shown)
+    assert result_lines(outcome, RunFolder(tmp_path), "")[1:] == [
+        "warning: ModelDiverged: loss has risen",
+        "see the warnings above: RowsDropped",
+    ]
