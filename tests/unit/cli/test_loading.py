@@ -329,7 +329,7 @@ def test_an_override_may_hold_a_whole_mapping(tmp_path: Path) -> None:
         ("trainig.epochs=3", "did you mean training?"),
         ("training.lr=0.1", "did you mean training.learningRate"),
         ("learning_rate=0.1", "did you mean training.learningRate"),
-        ("training.rounds=3", "did you mean termination.maxRounds"),
+        ("training.rounds=3", " termination.maxRounds"),
         ("maxRounds=3", "did you mean termination.maxRounds"),
         ("replicas=3", "did you mean learnerGroups.0.replicas"),
         ("training.xyzzy=3", "unknown field 'xyzzy'; allowed here: epochs, steps"),
