@@ -1,7 +1,7 @@
 """This package has the code that all components share, such as the Federation object and the wire format.
 
-`metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, `metisfl.simulate`
-simulates one, and `metisfl.read_model` reads a trained model.
+`metisfl.run` runs a federation from Python, `metisfl.submit` starts a federation in a cluster, and `metisfl.simulate`
+simulates one. `metisfl.find_model` finds the result in a run's folder, and `metisfl.read_model` reads a trained model.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ __all__ = [
     "SimulationResult",
     "SubmittedFederation",
     "__version__",
+    "find_model",
     "read_model",
     "run",
     "simulate",
@@ -33,6 +34,7 @@ _FORWARDED = {
     "RunResult": "metisfl_driver.local.python_api",
     "SimulationResult": "metisfl_simulation.python_api",
     "SubmittedFederation": "metisfl_driver.submission.handle",
+    "find_model": "metisfl.wire.model_files",
     "read_model": "metisfl.wire.model_files",
     "run": "metisfl_driver.local.python_api",
     "simulate": "metisfl_simulation.python_api",

@@ -1,4 +1,4 @@
-from metisfl.wire.model_files import read_model
+from metisfl.wire.model_files import find_model, read_model
 from metisfl_driver.local.python_api import RunError, RunResult, run
 from metisfl_driver.submission.handle import SubmittedFederation
 from metisfl_driver.submission.python_api import submit
@@ -10,6 +10,7 @@ __all__ = [
     "SimulationResult",
     "SubmittedFederation",
     "__version__",
+    "find_model",
     "read_model",
     "run",
     "simulate",

@@ -54,7 +54,8 @@ def test_a_report_has_the_terminals_time_the_best_version_and_the_confusion_matr
     browser.show(tmp_path / "report.html")
     assert browser.text("#elapsed") == duration(training_time(document, made.created_at))
     figures = " ".join(browser.text("#figures").split())
-    assert "f1 0.8 version 4, pooled best loss 0.25 version 2" in figures
+    assert "f1 0.8 version 4, pooled baseline accuracy 0.6667 always answering class 0" in figures
+    assert "best loss 0.25 version 2" in figures
     assert "mean over sites" in figures
     assert browser.text("#confusion tbody").split() == ["0", "5", "1", "1", "0", "3"]
     assert "predicted <bee> ant 2 0 <bee> 1 4" in " ".join(browser.text("#confusion").lower().split())

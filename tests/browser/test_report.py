@@ -12,7 +12,7 @@ from metisfl.api import ActivityDocument, EvaluationDocument, FederationState, M
 from metisfl_driver.local.results.record import RunRecord
 from metisfl_driver.local.results.report import write_report
 from tests.browser.conftest import Browser
-from tests.support.local_samples import START, judged, learner, record
+from tests.support.local_samples import START, judged, learner, overfitted, record
 
 WIDTHS = [1280, 400]
 SCHEMES = ["light", "dark"]
@@ -139,6 +139,12 @@ def test_labels_are_large_enough(browser: Browser, report: Path, width: int) -> 
         " parseFloat(getComputedStyle(t).fontSize) * Math.hypot(t.getScreenCTM().a, t.getScreenCTM().b))"
     )
     assert min(sizes) >= 9, "CSS pixels"
+
+
+def test_the_figures_are_those_of_the_best_version(browser: Browser, show: Shown) -> None:
+    show(overfitted())
+    remark = "version 2, mean over sites"
+    assert browser.text("#figures").splitlines()[:6] == ["accuracy", "0.97", remark, "loss", "0.25", remark]
 
 
 def test_the_first_thing_to_see_is_how_good_the_model_is(browser: Browser, show: Shown) -> None:

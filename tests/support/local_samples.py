@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from metisfl.api import (
+    BestVersion,
     EvaluatorDocument,
     FederationDocument,
     FederationState,
@@ -128,6 +129,15 @@ def record(count: int = 12, state: FederationState = FederationState.COMPLETE, m
         created_at=START,
         versions={"metisfl": "0.1.0", "Python": "3.11.7"},
     )
+
+
+def overfitted() -> RunRecord:
+    """Four rounds, of which the second has created the best version."""
+    plain = record(4)
+    metrics = round_document(2, {"accuracy": 0.97, "loss": 0.25}, {}).metrics
+    stored = ModelDocument(version=2, sha256="ef" * 32, bytes=36_000, created_at=START, metrics=metrics)
+    best = BestVersion(version=2, metric="loss", source="Learners", value=0.25)
+    return plain.model_copy(update={"models": [stored], "document": plain.document.model_copy(update={"best": best})})
 
 
 def judged() -> RunRecord:

@@ -41,6 +41,11 @@ _PREDICTION = {
     show_default=True,
     help="New or empty folder to write to.",
 )
+@click.option(
+    "--version",
+    type=click.Choice(["final", "best"]),
+    help="Which version of a run's folder to export. best is that of spec.evaluation.best.  [default: final]",
+)
 @click.option("--merge", is_flag=True, help="Merge adapters such as LoRA into their base model, and write all of it.")
 @click.option("--learner", metavar="NAME", help="Learner of the FILE, such as silo-a-0.  [default: the first one]")
 @parameters_option
@@ -50,6 +55,7 @@ def export(
     file: Path,
     model: Path,
     output: Path,
+    version: str | None,
     merge: bool,
     learner: str | None,
     parameters: dict[str, str],
@@ -64,12 +70,13 @@ def export(
     \b
     Examples:
       metisfl model export federation.yaml trained -o adapter
-      metisfl model export federation.yaml trained/best.safetensors --merge -o fine-tuned
+      metisfl model export federation.yaml trained --version best --merge -o fine-tuned
     """
     require("learner", "threadpoolctl")
     from metisfl.display.formatting import size
     from metisfl.wire.model_files import PREPARATION_FILE, is_of_mock_run, read_model, read_preparation
     from metisfl_cli.learners import chosen_learner, failures_shown, read_federation
+    from metisfl_cli.run_folders.exported_version import chosen_file, version_lines
     from metisfl_cli.trial import learner as trial
     from metisfl_driver.local.folder.run_folder import RunFolder
     from metisfl_learner.tasks.export import export_model
@@ -85,7 +92,7 @@ def export(
     try:
         if output.exists() and any(output.iterdir()):
             raise click.UsageError(f"{output} is not empty; choose an empty or new folder with --output")
-        model = RunFolder(model).model if model.is_dir() else model
+        model = chosen_file(model, version)
         trained, preparation = read_model(model), read_preparation(model)
         with model.open("rb") as opened:
             if is_of_mock_run(opened):
@@ -94,6 +101,7 @@ def export(
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    click.echo("\n".join(version_lines(model)))
     _warn_of_other_parameters(chosen, parameters, RunFolder(model.parent).summary)
     click.echo(f"creating {federation.spec.learner.entrypoint} as {chosen.learner_id}", err=True)
     try:

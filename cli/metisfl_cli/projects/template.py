@@ -34,7 +34,7 @@ class Template:
     """The modules of `extra` that the project imports."""
 
     replacements: Mapping[str, str] = field(default_factory=dict)
-    predict_arguments: str = "trained/model.safetensors"
+    predict_arguments: str = "trained"
 
     def files(self, name: str) -> dict[str, str]:
         """The text of each file, for a federation of this name."""

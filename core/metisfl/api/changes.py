@@ -58,6 +58,14 @@ class SettingsDocument(_Document):
     yaml: str = Field(description="The Federation object")
 
 
+class TrivialBaseline(_Document):
+    """The metric of a model that gives the same answer for every example."""
+
+    metric: str
+    value: float
+    method: str = Field(description="What that model answers, in words")
+
+
 class RunDocument(_Document):
     """How a run on this machine ended, in its report."""
 
@@ -66,6 +74,7 @@ class RunDocument(_Document):
     seconds: float
     created_at: datetime
     versions: dict[str, str] = Field(description="Versions of the software that affects a run's results and speed")
+    baseline: TrivialBaseline | None = None
 
 
 class RoundSummary(CommittedRound):

@@ -33,6 +33,17 @@ class Model(dict[str, NDArray[Any]]):
     """The columns, classes and vocabularies that it was trained with."""
 
 
+def find_model(path: str | os.PathLike[str]) -> Path:
+    """Return the file of the model to predict with. If `path` is the output folder of a run, this is the best version
+    if the run has kept one, and otherwise the last version. If `path` is a file, it is returned as it is. Raises
+    FileNotFoundError if there is no model."""
+    path = Path(path)
+    for file in (path / "best.safetensors", path / "model.safetensors", path):
+        if file.is_file():
+            return file
+    raise FileNotFoundError(f"{path} is neither a model file nor the output folder of a run that has saved a model")
+
+
 def read_model(path: str | os.PathLike[str]) -> Model:
     """Read a model from a safetensors file. Raises OSError if the file cannot be read, and ValueError if it has another
     format, is truncated or is encrypted."""

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from metisfl.api import FederationDocument, FederationState, MetricValue
-from metisfl.display.formatting import evaluators_name, training_time
+from metisfl.display.formatting import training_time
 from metisfl.exits import LearnerExit
 from metisfl.host.files import write_text
 from metisfl.spec import Federation
@@ -20,6 +20,8 @@ from metisfl_driver.local.plan import HostSettings, has_built_in_learners, learn
 from metisfl_driver.local.processes.group import Launch, ProcessGroup
 from metisfl_driver.local.processes.interrupts import Interrupted, Interrupts
 from metisfl_driver.local.processes.supervisor import ProcessFailedError, Supervisor
+from metisfl_driver.local.results.baseline import trivial_baseline
+from metisfl_driver.local.results.metrics import by_shown_name
 from metisfl_driver.local.results.outcome import SCRIPT_UNFINISHED, FailedProcess, Outcome
 from metisfl_driver.local.results.publication import publication_of_run, write_publication
 from metisfl_driver.local.results.record import RunRecord, installed_versions
@@ -202,6 +204,8 @@ def conclude(
         model_version=document.global_model.version if document.global_model else None,
         best=document.best,
         best_model=findings.best,
+        best_metrics=by_shown_name(record.result) if record.best_model else {},
+        baseline=trivial_baseline(record),
         output=document.output.url if document.output and document.output.delivered is not None else None,
         analyses=findings.analyses,
         results=None if findings.analyses is None else folder.results,
@@ -217,8 +221,8 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
         rounds=document.committed_rounds,
         metrics=_metrics(document.metrics),
         evaluator_metrics=_metrics(document.evaluator_metrics),
-        metric_versions={name: metric.version for name, metric in _by_shown_name(document).items()},
-        pooled={name: metric.pooled for name, metric in _by_shown_name(document).items()},
+        metric_versions={name: metric.version for name, metric in by_shown_name(document).items()},
+        pooled={name: metric.pooled for name, metric in by_shown_name(document).items()},
         training_seconds=_training_seconds(document, now),
         warnings=document.warnings,
         privacy=document.privacy,
@@ -228,11 +232,6 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
 
 def _metrics(values: Iterable[MetricValue]) -> dict[str, float]:
     return {metric.name: metric.value for metric in values}
-
-
-def _by_shown_name(document: FederationDocument) -> dict[str, MetricValue]:
-    own = {metric.name: metric for metric in document.metrics}
-    return own | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
 
 
 def _training_seconds(document: FederationDocument, now: datetime) -> float | None:

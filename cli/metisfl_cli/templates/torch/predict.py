@@ -1,4 +1,4 @@
-"""Use the trained model on a site that took no part: python predict.py MODEL.safetensors"""
+"""Use the trained model on a site that took no part: python predict.py RUN_FOLDER_OR_MODEL"""
 
 import sys
 
@@ -6,8 +6,10 @@ import torch
 from learner import build_model, load_data
 from safetensors.torch import load_file
 
+from metisfl import find_model
+
 model = build_model()
-model.load_state_dict(load_file(sys.argv[1]))
+model.load_state_dict(load_file(find_model(sys.argv[1])))
 x, y = load_data(site=1000)
 with torch.no_grad():
     predicted = model(x).argmax(dim=1)

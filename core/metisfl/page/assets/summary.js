@@ -1,4 +1,4 @@
-// The top of the page: state, progress, the newest metrics, and what the run waits for.
+// The top of the page: state, progress, the metrics, and what the run waits for.
 
 import { activityText } from "./activities.js";
 import { element, find, resize, setText, show } from "./elements.js";
@@ -84,15 +84,26 @@ function statusText({ federation, learners }) {
   return `${arrived}, waiting for ${busy.map((learner) => `${learner.id} (${activityText(learner)})`).join(", ")}`;
 }
 
+/** The newest metrics. After the end, those of the best version, which is the run's result. */
+function shownMetrics({ federation, models, final, run }, key) {
+  const best = models.find(({ version }) => version === federation.best?.version);
+  if ((final || run) && best?.[key]?.length) return best[key];
+  return federation[key] ?? [];
+}
+
 function showFigures(state) {
   const { federation, run, members, final, learners, absent, hasRounds } = state;
   const metric = (label, { value, error, version, pooled }) =>
     ({ label, value: `${number(value)}${error ? ` ± ${number(error, 2)}` : ""}`, remark: `version ${version}, ${pooled ? "pooled" : "mean over sites"}` });
   const figures = [
-    ...(federation.metrics ?? []).slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
-    ...(federation.evaluatorMetrics ?? []).slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
+    ...shownMetrics(state, "metrics").slice(0, MAX_LEARNER_METRICS).map((each) => metric(each.name, each)),
+    ...shownMetrics(state, "evaluatorMetrics").slice(0, MAX_EVALUATOR_METRICS + (hasRounds ? 0 : MAX_LEARNER_METRICS))
       .map((each) => metric(`evaluators' ${each.name}`, each)),
   ];
+  if (run?.baseline) {
+    const { metric: name, value, method } = run.baseline;
+    figures.push({ label: `baseline ${name}`, value: number(value), remark: method });
+  }
   if (federation.best) {
     const { metric: name, source, value, version } = federation.best;
     figures.push({ label: `best ${source === "Evaluators" ? "evaluators' " : ""}${name}`, value: number(value), remark: `version ${version}` });

@@ -6,11 +6,11 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from metisfl.display.formatting import best_text, duration, evaluators_name, number, size, training_time
+from metisfl.display.formatting import best_text, duration, number, size, training_time
 from metisfl.page.comparison import Comparison, Point
 from metisfl.spec.flat import flat_fields, shown_value
 from metisfl_driver.display.columns import in_columns
-from metisfl_driver.local.results.metrics import metrics_by_round
+from metisfl_driver.local.results.metrics import by_shown_name, metrics_by_round
 from metisfl_driver.local.results.record import RunRecord
 
 _NONE = "–"
@@ -67,9 +67,13 @@ def _totals(record: RunRecord) -> dict[str, str]:
 
 def _metrics(record: RunRecord) -> dict[str, str]:
     """Means and pooled metrics of the same name cannot be compared, so they get separate rows."""
-    named = [(metric.name, metric) for metric in record.document.metrics]
-    named += [(evaluators_name(metric.name), metric) for metric in record.document.evaluator_metrics]
-    return {f"{name} ({'pooled' if each.pooled else 'mean over sites'})": number(each.value) for name, each in named}
+    last = record.document.global_model
+    cells = {}
+    for name, metric in by_shown_name(record.result).items():
+        kind = "pooled" if metric.pooled else "mean over sites"
+        of_version = "" if last is None or metric.version == last.version else f" (version {metric.version})"
+        cells[f"{name} ({kind})"] = number(metric.value) + of_version
+    return cells
 
 
 def _curves(record: RunRecord) -> dict[str, list[Point]]:

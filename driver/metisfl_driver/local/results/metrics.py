@@ -6,7 +6,8 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from metisfl.api import MetricValue, ModelDocument, RoundDocument
+from metisfl.api import FederationDocument, MetricValue, ModelDocument, RoundDocument
+from metisfl.display.formatting import evaluators_name
 from metisfl_driver.local.results.record import RunRecord
 
 
@@ -23,6 +24,12 @@ def metrics_by_round(record: RunRecord) -> dict[str, dict[int, float]]:
         for name, value in entry.train_metrics.items()
     )
     return _columns("", held_out) | _columns("train_", training) | _columns("evaluators_", evaluators)
+
+
+def by_shown_name(document: FederationDocument) -> dict[str, MetricValue]:
+    """The metrics of learners and then those of evaluators, by their names in a summary."""
+    own = {metric.name: metric for metric in document.metrics}
+    return own | {evaluators_name(metric.name): metric for metric in document.evaluator_metrics}
 
 
 def _by_version(lists: Iterable[Iterable[MetricValue]]) -> Iterator[tuple[str, int, float]]:

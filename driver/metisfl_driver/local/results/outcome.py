@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
-from metisfl.api import BestVersion, PrivacyDocument, WarningDocument
+from metisfl.api import BestVersion, MetricValue, PrivacyDocument, WarningDocument
 from metisfl.api.analyses import AnalysesDocument
+from metisfl.api.changes import TrivialBaseline
 from metisfl.api.warnings import WarningReason
 from metisfl.display.formatting import best_text, duration, evaluators_name, number
 from metisfl.display.warnings import closing_lines
+from metisfl.spec.termination import MetricSource
 from metisfl.text import plural
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
@@ -58,6 +60,10 @@ class Outcome:
     model_version: int | None = None
     best: BestVersion | None = None
     best_model: Path | None = None
+    best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
+    """By their shown names. The summary has these instead of `metrics`, which are those of the last version."""
+
+    baseline: TrivialBaseline | None = None
     analyses: AnalysesDocument | None = None
     results: Path | None = None
     report: Path | None = None
@@ -94,7 +100,7 @@ class Outcome:
             "model": str(self.model) if self.model else None,
             "trainingSeconds": None if self.training_seconds is None else round(self.training_seconds, 3),
             "pooledMetrics": [name for name in self.metrics if self.pooled.get(name)],
-            "best": self.best and {**self.best.model_dump(), "model": self.best_model and str(self.best_model)},
+            "best": self._best_as_json(),
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
@@ -103,6 +109,13 @@ class Outcome:
             **({"privacy": self.privacy.model_dump(by_alias=True)} if self.privacy else {}),
             "warnings": [warning.model_dump(by_alias=True) for warning in self.warnings],
         }
+
+    def _best_as_json(self) -> dict[str, object] | None:
+        if self.best is None:
+            return None
+        model = str(self.best_model) if self.best_model else None
+        metrics = {name: metric.value for name, metric in self.best_metrics.items()}
+        return {**self.best.model_dump(), "model": model, "metrics": metrics}
 
 
 def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> list[str]:
@@ -120,20 +133,11 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     if outcome.failed_process:
         lines.append(f"the last lines of {shown_path(outcome.failed_process.log)}:")
         lines += [f"  {line}" for line in outcome.failed_process.lines] or ["  (empty)"]
-    by_evaluators = {evaluators_name(name): value for name, value in outcome.evaluator_metrics.items()}
-    metrics = outcome.metrics | by_evaluators
-    width = max(map(len, metrics), default=0)
-    for name, value in metrics.items():
-        version = outcome.metric_versions.get(name)
-        of_version = "" if version is None else f" (version {version})"
-        kind = {True: ", pooled", False: ", mean over sites", None: ""}[outcome.pooled.get(name)]
-        error = f" ± {outcome.errors[name]:.2g}" if name in outcome.errors else ""
-        lines.append(f"  {name:<{max(width, 8)}} {number(value)}{error}{of_version}{kind}")
+    lines += _metric_lines(outcome)
     lines += [f"  privacy  {outcome.privacy}"] if outcome.privacy else []
     lines += [f"           {outcome.privacy.scope}"] if outcome.privacy and outcome.privacy.scope else []
     paths = {
-        "model": (outcome.model, f" (version {outcome.model_version})" if outcome.best else ""),
-        "best": (outcome.best_model, f" ({best_text(outcome.best)})" if outcome.best else ""),
+        **_model_files(outcome),
         "results": (outcome.results, ""),
         "report": (outcome.report, ""),
         "logs": (folder.logs, "" if outcome.analyses else " (with what the learners print)"),
@@ -151,6 +155,52 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         first = "" if outcome.interrupted else "after fixing this, "
         lines.append(f"{first}continue with: {resume_command}")
     return lines
+
+
+def _metric_lines(outcome: Outcome) -> list[str]:
+    """The metrics of the run's result, which is the best version if one is kept, and then the trivial baseline."""
+    texts = {}
+    for name, metric in outcome.best_metrics.items():
+        texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
+    if not texts:
+        for name, value in _last_metrics(outcome).items():
+            version = outcome.metric_versions.get(name)
+            texts[name] = _metric_text(value, outcome.errors.get(name), version, outcome.pooled.get(name))
+    rows = list(texts.items())
+    if baseline := outcome.baseline:
+        rows.append(("baseline", f"{baseline.metric} {number(baseline.value)} by {baseline.method}"))
+    width = max([8, *map(len, texts)])
+    return [f"  {name:<{width}} {text}" for name, text in rows]
+
+
+def _last_metrics(outcome: Outcome) -> dict[str, float]:
+    return outcome.metrics | {evaluators_name(name): value for name, value in outcome.evaluator_metrics.items()}
+
+
+def _metric_text(value: float, error: float | None, version: int | None, pooled: bool | None) -> str:
+    text = number(value)
+    if error is not None:
+        text += f" ± {error:.2g}"
+    if version is not None:
+        text += f" (version {version})"
+    if pooled is not None:
+        text += ", pooled" if pooled else ", mean over sites"
+    return text
+
+
+def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
+    """Each file with a remark, by its label. The run's result comes first."""
+    best = outcome.best
+    if best is None:
+        return {"model": (outcome.model, "")}
+    best_file = (outcome.best_model, f" ({best_text(best)})")
+    if best.version == outcome.model_version:
+        return {"model": (outcome.model, f" (version {outcome.model_version})"), "best": best_file}
+    name = evaluators_name(best.metric) if best.source == MetricSource.EVALUATORS else best.metric
+    last = f"version {outcome.model_version}, the last one"
+    if outcome.metric_versions.get(name) == outcome.model_version:
+        last += f", {name} {number(_last_metrics(outcome)[name])}"
+    return {"best": best_file, "model": (outcome.model, f" ({last})")}
 
 
 def shown_path(path: Path) -> str:

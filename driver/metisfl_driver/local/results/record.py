@@ -62,6 +62,26 @@ class RunRecord(BaseModel):
     versions: dict[str, str]
 
     @property
+    def best_model(self) -> ModelDocument | None:
+        """The best version with its metrics, if one is kept."""
+        best = self.document.best
+        return next((each for each in self.models if best and each.version == best.version), None)
+
+    @property
+    def result(self) -> FederationDocument:
+        """The document with the metrics of the run's result: the best version if one is kept, or else the last.
+
+        Learners or evaluators that have not evaluated the best version keep their newest metrics.
+        """
+        if (best := self.best_model) is None:
+            return self.document
+        update = {
+            "metrics": best.metrics or self.document.metrics,
+            "evaluator_metrics": best.evaluator_metrics or self.document.evaluator_metrics,
+        }
+        return self.document.model_copy(update=update)
+
+    @property
     def federation(self) -> Federation:
         """Raises SpecError."""
         return parse_federation(yaml.safe_load(self.federation_yaml))

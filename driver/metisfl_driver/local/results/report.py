@@ -10,6 +10,7 @@ from metisfl.host.files import write_text
 from metisfl.host.urls import redacted
 from metisfl.page import report_page
 from metisfl.page.content import settings_document
+from metisfl_driver.local.results.baseline import trivial_baseline
 from metisfl_driver.local.results.record import RunRecord
 
 
@@ -41,6 +42,7 @@ def render(record: RunRecord) -> str:
                 seconds=record.seconds,
                 created_at=record.created_at,
                 versions=record.versions,
+                baseline=trivial_baseline(record),
             ),
         )
     )

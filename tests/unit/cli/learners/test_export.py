@@ -20,6 +20,7 @@ from metisfl_cli.learners import chosen_learner, read_federation
 from metisfl_cli.main import main
 from metisfl_cli.trial import learner as trial
 from metisfl_learner.tables import read_inputs
+from tests.support.local_samples import overfitted
 from tests.support.written_runs import write_run
 
 LEARNER = """
@@ -124,6 +125,20 @@ def test_parameters_that_the_run_had_and_the_export_lacks_are_named(export):
     write_run(Path("run"), 1, learner={"parameters": {"alpha": "32", "data": "here"}})
     assert "other values of the parameters alpha;" in export("Tuned", "-p", "data=there").output
     assert "warning" not in export("Tuned", "-p", "data=there", "-p", "alpha=32", "-o", "again").output
+
+
+def test_the_last_version_is_named_and_the_best_one_can_be_chosen(export):
+    assert "run has no best version" in export("Tuned", "--version", "best").output
+    best = {name: tensor + 1 for name, tensor in TRAINED.items()}
+    save_file(best, "run/best.safetensors")
+    Path("run/summary.json").write_text(overfitted().model_dump_json(by_alias=True))
+    told = export().output
+    assert "the last version (version 4)" in told
+    assert "a better version (version 2, loss 0.25); to export it, use run --version best" in told
+    torch.testing.assert_close(torch.load("exported/model.pt"), TRAINED, rtol=0, atol=0)
+    assert "the best version (version 2, " in export("Tuned", "--version", "best", "-o", "best").output
+    torch.testing.assert_close(torch.load("best/model.pt"), best, rtol=0, atol=0)
+    assert "is not a folder" in export("Tuned", "--version", "best", "-o", "x", model="run/model.safetensors").output
 
 
 def test_a_state_dict_that_is_not_read_back_as_it_was_written_is_refused(export, monkeypatch):

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from metisfl import find_model
 from metisfl.api import MetricValue, PrivacyDocument, WarningDocument
 from metisfl.display.warnings import NewWarnings
 from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.results.comparison import compare
 from metisfl_driver.local.results.outcome import Outcome, result_lines
-from metisfl_driver.local.run import interrupted
-from tests.support.local_samples import federation_document, rounds
+from metisfl_driver.local.results.record import RunRecord
+from metisfl_driver.local.run import conclude, interrupted
+from metisfl_driver.local.session import Findings
+from tests.support.local_samples import federation_document, overfitted, rounds
 
 
 def test_metrics_are_told_with_their_versions(tmp_path: Path) -> None:
@@ -79,3 +84,33 @@ def test_the_text_of_a_warning_is_printed_once(tmp_path: Path) -> None:
         "warning: ModelDiverged: loss has risen",
         "see the warnings above: RowsDropped",
     ]
+
+
+def concluded(folder: RunFolder, run: RunRecord) -> Outcome:
+    for file in (folder.federation, folder.model, folder.best):
+        file.write_text(run.federation_yaml)
+    findings = Findings(run.document, run.rounds, run.models, [], [], folder.model, folder.best, run.statistics)
+    return conclude(folder, findings, None, {}, 1.0, lambda *_: None)
+
+
+def test_the_best_version_is_the_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    folder = RunFolder(tmp_path)
+    outcome = concluded(folder, overfitted())
+    assert result_lines(outcome, folder, "")[1:5] == [
+        "  accuracy 0.97 (version 2), mean over sites",
+        "  loss     0.25 (version 2), mean over sites",
+        "  best     best.safetensors (version 2, loss 0.25)",
+        "  model    model.safetensors (version 4, the last one, loss 0.555)",
+    ]
+    document = json.loads(json.dumps(outcome.as_json()))
+    assert document["best"]["metrics"] == {"accuracy": 0.97, "loss": 0.25}
+    assert document["metrics"]["loss"] == pytest.approx(0.555)
+    assert compare(["run"], [overfitted()]).results["loss (mean over sites)"] == ["0.25 (version 2)"]
+
+    assert find_model(tmp_path) == folder.best
+    assert find_model(folder.model) == folder.model
+    folder.best.unlink()
+    assert find_model(tmp_path) == folder.model
+    with pytest.raises(FileNotFoundError, match="neither a model file nor"):
+        find_model(tmp_path / "absent")

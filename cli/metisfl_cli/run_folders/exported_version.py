@@ -1,0 +1,44 @@
+"""Which version of a run `metisfl model export` takes, and what it tells about the choice."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from metisfl.display.formatting import best_text
+from metisfl_driver.local.folder.run_folder import RunFolder
+from metisfl_driver.local.results.record import RecordError, read_record
+
+
+def chosen_file(model: Path, version: str | None) -> Path:
+    """`model`: a file, or the folder of a run. `version`: "best" or "final". Raises click.UsageError."""
+    if not model.is_dir():
+        if version is not None:
+            raise click.UsageError(f"--version chooses from the folder of a run, and {model} is not a folder")
+        return model
+    folder = RunFolder(model)
+    if version != "best":
+        return folder.model
+    if not folder.best.exists():
+        raise click.UsageError(f"{model} has no best version; a run keeps one if spec.evaluation.best is set")
+    return folder.best
+
+
+def version_lines(file: Path) -> list[str]:
+    """Names the version in `file`, and a better one if its run has kept one."""
+    folder = RunFolder(file.parent)
+    try:
+        document = read_record(folder.summary).document
+    except RecordError:  # The file is not in the folder of a run.
+        return [f"exporting {file}"]
+    best, last = document.best, document.global_model
+    if file == folder.best and best is not None:
+        return [f"exporting {file}, the best version ({best_text(best)})"]
+    if file != folder.model or last is None:
+        return [f"exporting {file}"]
+    lines = [f"exporting {file}, the last version (version {last.version})"]
+    if best is not None and best.version != last.version:
+        option = f"{folder.root} --version best"
+        lines.append(f"the run has a better version ({best_text(best)}); to export it, use {option}")
+    return lines

@@ -1,0 +1,57 @@
+"""The trivial baseline of a run equals the metric of scikit-learn's dummy models."""
+
+import json
+
+import numpy as np
+import pytest
+from sklearn.dummy import DummyClassifier, DummyRegressor
+from sklearn.metrics import confusion_matrix, r2_score, root_mean_squared_error
+
+from metisfl.api import ConfusionMatrix, MetricValue, PartialConfusionMatrix
+from metisfl.api.statistics import CategoryCount, ColumnStatistics, StatisticsDocument
+from metisfl_driver.local.results.baseline import trivial_baseline
+from tests.support.local_samples import YAML, record
+
+CLASSES = ["maybe", "no", "yes"]
+RANDOM = np.random.default_rng(0)
+
+
+def run_with(target, statistics=None, **fields):
+    table = {"columns": [{"name": "x"}, {"name": "y", **target}], "target": "y"}
+    plain = record(1)
+    changes = {
+        "federation_yaml": f"{YAML}  table: {json.dumps(table)}\n",
+        "document": plain.document.model_copy(update=fields),
+        "statistics": statistics,
+    }
+    return plain.model_copy(update=changes)
+
+
+def test_a_classifier_is_compared_with_the_most_frequent_class():
+    y = RANDOM.choice(3, 500, p=[0.1, 0.7, 0.2])
+    counts = confusion_matrix(y, RANDOM.choice(3, 500, p=[0.8, 0.1, 0.1])).tolist()
+    matrix = ConfusionMatrix(version=1, source="Learners", counts=counts, classes=CLASSES)
+    baseline = trivial_baseline(run_with({"type": "Category", "values": CLASSES}, confusion_matrices=[matrix]))
+    assert (baseline.metric, baseline.method) == ("accuracy", "always answering 'no'")
+    assert baseline.value == pytest.approx(DummyClassifier().fit(y, y).score(y, y))
+
+
+@pytest.mark.parametrize(("classes", "expected"), [(CLASSES, 0.89), (None, None)])
+def test_with_hidden_cells_the_statistics_give_the_baseline_of_a_model_of_the_target(classes, expected):
+    categories = [CategoryCount(values=["no"], count=890), CategoryCount(values=["maybe", "yes"], count=110)]
+    column = ColumnStatistics(name="y", learners=3, categories=categories)
+    statistics = StatisticsDocument(learners=3, rows=1000, min_count=11, columns=[column])
+    matrix = PartialConfusionMatrix(version=1, source="Learners", counts=[[None] * 3] * 3, classes=classes)
+    run = run_with({"type": "Category", "values": CLASSES}, statistics, partial_confusion_matrices=[matrix])
+    baseline = trivial_baseline(run)
+    assert (baseline and baseline.value) == expected
+
+
+def test_a_regression_is_compared_with_the_mean():
+    y = RANDOM.normal(300, 40, 200)
+    predicted = y + RANDOM.normal(5, 20, 200)
+    values = {"rmse": root_mean_squared_error(y, predicted), "r2": r2_score(y, predicted)}
+    metrics = [MetricValue(name=name, value=values[name], version=1, examples=200, pooled=True) for name in values]
+    expected = root_mean_squared_error(y, DummyRegressor().fit(y, y).predict(y))
+    assert trivial_baseline(run_with({}, metrics=metrics)).value == pytest.approx(expected)
+    assert trivial_baseline(run_with({}, metrics=metrics[:1])) is None
