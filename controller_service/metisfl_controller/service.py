@@ -197,7 +197,10 @@ async def create_conductor(
     return Conductor(
         configuration=configuration,
         uid=uid,
-        registry=registry or Registry.of(federation.spec, configuration.plan, settings.lease_seconds),
+        registry=registry
+        or Registry.of(
+            federation.spec, configuration.plan, settings.lease_seconds, on_one_machine=settings.one_machine
+        ),
         engine=Engine(settings.threads, compiler),
         committed=committed,
         resumed=resumed,

@@ -90,6 +90,12 @@ class ControllerVariable(Variable):
         "Only for clients on the same machine; requires `METISFL_API_TOKEN_FILE`. `metisfl run` sets this",
         "`false`",
     )
+    ONE_MACHINE = (
+        "METISFL_ONE_MACHINE",
+        "`true`: the learners that are not external run on this machine, so equal paths are the same file, whatever "
+        "the volumes of their groups. `metisfl run` sets this",
+        "`false`",
+    )
     EARLIER_CONTROLLER = (
         "METISFL_EARLIER_CONTROLLER",
         "URL of the REST API of the federation that `spec.initialModel.federation` names",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from enum import StrEnum
 from itertools import islice
 from pathlib import Path
@@ -27,6 +27,7 @@ from metisfl.tables.threads import limit_threads
 from metisfl_learner.context.devices import Placement, automatic_device
 from metisfl_learner.context.parameters import with_prefix
 from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.sources import SourcePartitions, parameters_naming
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.private_training import PrivateTraining
@@ -172,8 +173,33 @@ class LearnerContext:
     state_warnings: StateWarnings = field(default_factory=StateWarnings, repr=False, compare=False, kw_only=True)
     placement: Placement = field(default_factory=Placement, repr=False, compare=False, kw_only=True)
     tables: TableAccess = field(default_factory=TableAccess, repr=False, compare=False, kw_only=True)
+    sources: SourcePartitions = field(default_factory=SourcePartitions, repr=False, compare=False, kw_only=True)
     person_ids: PersonIds = field(default_factory=PersonIds, repr=False, compare=False, kw_only=True)
     ignored_settings: dict[str, str] = field(default_factory=dict, repr=False, compare=False, kw_only=True)
+
+    def partition_of(self, source: Any) -> PartitionPlace:
+        """Return this learner's partition of `source`, among the learners that were given the same source.
+
+        `source` is the path that a learner parameter names, such as `parameters["data"]`, or a path inside that folder.
+        Any other value, such as a DataFrame, counts as the parameter `data`. If no other learner was given the source,
+        the result is partition 0 of 1, and the learner should use all of the data. That is always the case at an
+        external site. In a cluster, equal paths on different volumes are different sources.
+
+        `partition`, in contrast, numbers all learners of the federation, whatever data they have.
+        """
+        planned = (self.partition.index, self.partition.count)
+        names = parameters_naming(source, self.parameters)
+        # Of several paths, the learner's data is the one that the fewest learners share.
+        name = min(names, key=lambda each: self.sources.place(each, planned)[1])
+        if self.sources.is_unclear(name):
+            self.warn(
+                "ExamplesRepeated",
+                f"this site uses all data at the path in the parameter {name}, which other learners are given too; if "
+                "they read the same data, its examples count several times. If the data is the site's own, confirm "
+                f"this by joining with -p {name}=PATH",
+                harmless=True,
+            )
+        return PartitionPlace(*self.sources.place(name, planned))
 
     def table(
         self,
@@ -194,9 +220,10 @@ class LearnerContext:
           (docs/tables/statistics.md).
         - `fold`: an alternative to `held_out`. The pair (k, n) divides the rows into n folds, and holds out fold k,
           counted from 0.
-        - `divide`: pass True if all learners read the same table. Each learner then keeps about an equal share of the
-          rows, selected by `context.partition`. Identical rows go to the same learner, and so do all rows of one person
-          if `table.person` names a column that identifies persons.
+        - `divide`: pass True to divide the table among the learners that were given the same `source` (see
+          `partition_of`). Each of them keeps about an equal share of the rows, and a learner with a file of its own
+          keeps all rows. Identical rows go to the same learner, and so do all rows of one person if `table.person`
+          names a column that identifies persons.
         - `options`: settings for parsing the file, such as `decimal=","` or `columns={"chol": {"missing": [0]}}`. The
           second example treats 0 in the column "chol" as a missing value. The corresponding learner parameters in the
           Federation, here `table.decimal` and `table.missing.chol`, take precedence over `options`.
@@ -229,7 +256,7 @@ class LearnerContext:
         parameters = with_prefix(self.parameters, PREFIX)
         evaluate_on = parameters.pop(EVALUATE_ON, None)
         chosen = FileOptions(**options).overridden_by(parameters)
-        part = (self.partition.index, self.partition.count) if divide else None
+        part = astuple(self.partition_of(source)) if divide else None
         table = self.tables.read(source, Share.of(held_out, fold), chosen, evaluate_on, self.logger, self.warn, part)
         self.person_ids.note_table(table)
         return table

@@ -35,6 +35,10 @@ class Terms:
     transport: Transport
     secure_aggregation: pb.SecureAggregation | None
     differential_privacy: pb.DifferentialPrivacy | None = None
+    source_partitions: Mapping[str, tuple[int, int]] = field(default_factory=dict, kw_only=True)
+    """The index and count for each parameter whose source is not divided by `partition`."""
+    possibly_shared: tuple[str, ...] = field(default=(), compare=False, kw_only=True)
+    """See `metisfl.federation.sources.Sources.possibly_shared`. Not compared, as it only decides on a warning."""
     encryption: pb.Encryption | None = field(default=None, kw_only=True)
     table: str = ""
     """`spec.table` with `derived` and `where`, as JSON."""
@@ -83,6 +87,8 @@ class Terms:
             earlier_uids=tuple(response.earlier_uids),
             parameters=MappingProxyType(dict(response.parameters)),
             partition=PartitionPlace(response.partition.index, response.partition.count),
+            source_partitions={name: (each.index, each.count) for name, each in response.source_partitions.items()},
+            possibly_shared=tuple(response.possibly_shared),
             all_trainable=response.all_trainable or not response.HasField("all_trainable"),
             wrapped_name=response.wrapped_name if response.HasField("wrapped_name") else None,
             frozen_scales=response.frozen_scales,

@@ -2689,13 +2689,34 @@ spec:
                         maximum: 100000
                         minimum: 1
                         type: integer
-                    required:
+                    required: &id007
                     - index
                     - count
                     type: object
                     default:
                       index: 0
                       count: 1
+                  sourcePartitions:
+                    maxProperties: 65
+                    type: object
+                    description: The group's partition of the data that a learner parameter names, by the parameter's name.
+                      It is set if not all learners of the parent were given the same data.
+                    additionalProperties:
+                      description: A partition of the data.
+                      properties:
+                        index:
+                          description: Number of the partition, from 0.
+                          maximum: 100000
+                          exclusiveMaximum: true
+                          minimum: 0
+                          type: integer
+                        count:
+                          description: Number of partitions.
+                          maximum: 100000
+                          minimum: 1
+                          type: integer
+                      required: *id007
+                      type: object
                 required:
                 - federation
                 - group
@@ -3263,8 +3284,14 @@ spec:
               message: transport is fixed when the federation is created; to change it, create another federation
             - rule: has(self.privacy) == has(oldSelf.privacy) && (!has(self.privacy) || self.privacy == oldSelf.privacy)
               message: privacy is fixed when the federation is created; to change it, create another federation
-            - rule: has(self.parent) == has(oldSelf.parent) && (!has(self.parent) || self.parent == oldSelf.parent)
-              message: parent is fixed when the federation is created; to change it, create another federation
+            - rule: has(self.parent) == has(oldSelf.parent) && (!has(self.parent) || has(self.parent.federation) == has(oldSelf.parent.federation)
+                && (!has(self.parent.federation) || self.parent.federation == oldSelf.parent.federation) && has(self.parent.group)
+                == has(oldSelf.parent.group) && (!has(self.parent.group) || self.parent.group == oldSelf.parent.group) &&
+                has(self.parent.ordinal) == has(oldSelf.parent.ordinal) && (!has(self.parent.ordinal) || self.parent.ordinal
+                == oldSelf.parent.ordinal) && has(self.parent.partition) == has(oldSelf.parent.partition) && (!has(self.parent.partition)
+                || self.parent.partition == oldSelf.parent.partition))
+              message: parent (federation, group, ordinal, partition) is fixed when the federation is created; to change it,
+                create another federation
           status:
             description: The state that the operator last observed.
             properties:
@@ -3409,7 +3436,7 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                      required: &id007
+                      required: &id008
                       - name
                       - value
                       type: object
@@ -3442,7 +3469,7 @@ spec:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                  required: *id007
+                  required: *id008
                   type: object
                 maxItems: 64
                 type: array

@@ -2522,13 +2522,34 @@ spec:
                         maximum: 100000
                         minimum: 1
                         type: integer
-                    required:
+                    required: &id007
                     - index
                     - count
                     type: object
                     default:
                       index: 0
                       count: 1
+                  sourcePartitions:
+                    maxProperties: 65
+                    type: object
+                    description: The group's partition of the data that a learner parameter names, by the parameter's name.
+                      It is set if not all learners of the parent were given the same data.
+                    additionalProperties:
+                      description: A partition of the data.
+                      properties:
+                        index:
+                          description: Number of the partition, from 0.
+                          maximum: 100000
+                          exclusiveMaximum: true
+                          minimum: 0
+                          type: integer
+                        count:
+                          description: Number of partitions.
+                          maximum: 100000
+                          minimum: 1
+                          type: integer
+                      required: *id007
+                      type: object
                 required:
                 - federation
                 - group
@@ -2712,7 +2733,7 @@ spec:
                           maxLength: 32
                           type: string
                           description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                      required: &id007
+                      required: &id008
                       - name
                       - value
                       type: object
@@ -2745,7 +2766,7 @@ spec:
                       maxLength: 32
                       type: string
                       description: 'With private metrics: the standard error that the noise causes, as a decimal string.'
-                  required: *id007
+                  required: *id008
                   type: object
                 maxItems: 64
                 type: array

@@ -250,7 +250,7 @@ class Conductor:
                 "OpenMP's library is not installed (libgomp1 on Debian, libomp on macOS): "
                 "models are aggregated with Numba's own threads"
             )
-        await self.privacy.start(self.configuration.plan, is_group=self.federation.spec.parent is not None)
+        await self.privacy.start(self.registry.sources, is_group=self.federation.spec.parent is not None)
         if self.sums is not None:
             await self.sums.start()
         if self.committed.layout is None and self.analyses is None:
@@ -349,7 +349,7 @@ class Conductor:
         self.configuration = configuration
         spec = configuration.federation.spec
         self.registry.amend(spec, configuration.plan)
-        self._background.start(self.privacy.divide(configuration.plan))
+        self._background.start(self.privacy.divide(self.registry.sources))
         self._handle(m.PlanChanged(Plan.of(spec, configuration.plan.room)))
         self.connections.end_removed()
         self._trackers.amend(configuration.federation)

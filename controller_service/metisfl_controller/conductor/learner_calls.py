@@ -132,6 +132,11 @@ class LearnerCalls:
             ),
             parameters=learner.parameters,
             partition=pb.Partition(index=learner.partition, count=learner.partitions),
+            source_partitions={
+                name: pb.Partition(index=each.index, count=each.count)
+                for name, each in learner.source_partitions.items()
+            },
+            possibly_shared=registry.sources.possibly_shared(learner.group),
             federation=conductor.federation.metadata.name,
             federation_uid=conductor.uid,
             earlier_uids=committed.store.earlier_uids,

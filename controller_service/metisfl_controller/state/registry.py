@@ -11,7 +11,9 @@ from typing import NoReturn
 
 from metisfl.api.documents import LearnerState
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import FederationSpec
+from metisfl.spec.aggregators import PartitionSpec
 from metisfl.text import listed, shortened
 from metisfl.wire.input_names import NO_NAMES, InputNames
 from metisfl.wire.layout import Layout
@@ -52,6 +54,8 @@ class Learner:
     parameters: Mapping[str, str]
     evaluator: bool = False
     """It only evaluates."""
+    source_partitions: Mapping[str, PartitionSpec] = field(default_factory=dict)
+    """Its partitions of the sources that not all learners were given, by the parameter's name."""
     lease: str = ""
     last_seen: float = 0.0
     framework: str = ""
@@ -130,6 +134,8 @@ class Registry:
     """Groups that only evaluate."""
     parameters: Mapping[str, Mapping[str, str]]
     lease_seconds: float
+    on_one_machine: bool = False
+    sources: Sources = field(init=False)
     learners: dict[str, Learner] = field(default_factory=dict)
     refusals: dict[str, str] = field(default_factory=dict)
     _by_lease: dict[str, Learner] = field(default_factory=dict)
@@ -139,8 +145,10 @@ class Registry:
     """No learner with a lease has an earlier `last_seen`."""
 
     @classmethod
-    def of(cls, spec: FederationSpec, plan: PartitionPlan, lease_seconds: float) -> Registry:
-        registry = cls(plan, {}, {}, frozenset(), {}, lease_seconds)
+    def of(
+        cls, spec: FederationSpec, plan: PartitionPlan, lease_seconds: float, *, on_one_machine: bool = False
+    ) -> Registry:
+        registry = cls(plan, {}, {}, frozenset(), {}, lease_seconds, on_one_machine)
         registry.amend(spec, plan)
         return registry
 
@@ -148,6 +156,7 @@ class Registry:
         """Groups and their sizes have changed. Learners that are disconnected and no longer belong to a group are
         removed."""
         self.plan = plan
+        self.sources = Sources(spec, plan, on_one_machine=self.on_one_machine)
         self.sizes = {group.name: group.size for group in spec.learner_groups}
         rooms = {group.name: plan.room(group.name) for group in spec.training_groups}
         self.awaited = {
@@ -177,14 +186,18 @@ class Registry:
         return {each for each in known - contributors if each.rpartition("-")[0] not in self.evaluators}
 
     def outdated(self) -> list[Learner]:
-        """Learners with a lease that joined with other parameters, or in another role, than their group has now."""
-        return [
-            learner
-            for learner in self._by_lease.values()
-            if learner.group in self.parameters
-            and (learner.parameters, learner.evaluator)
-            != (self.parameters[learner.group], learner.group in self.evaluators)
-        ]
+        """Learners with a lease that joined with other parameters or partitions, or in another role, than they would
+        get now."""
+        return [learner for learner in self._by_lease.values() if self._is_outdated(learner)]
+
+    def _is_outdated(self, learner: Learner) -> bool:
+        group = learner.group
+        if group not in self.parameters:
+            return False
+        if learner.parameters != self.parameters[group] or learner.evaluator != (group in self.evaluators):
+            return True
+        has_partition = self._is_member(learner) and learner.ordinal < self.plan.room(group)
+        return has_partition and learner.source_partitions != self.sources.partitions(group, learner.ordinal)
 
     def removed(self) -> list[Learner]:
         """Learners with a lease whose group was removed, or has become too small for them."""
@@ -232,6 +245,7 @@ class Registry:
             self.learners[learner_id] = learner
         learner.partition, learner.partitions, learner.evaluator = index, count, evaluator
         learner.parameters = self.parameters[group]
+        learner.source_partitions = self.sources.partitions(group, ordinal)
         self.refusals.pop(learner_id, None)
         self._remove_lease(learner)
         learner.lease = secrets.token_urlsafe(24)

@@ -170,6 +170,12 @@ CREATE TABLE IF NOT EXISTS partition_plan (
   plan TEXT NOT NULL
 );
 
+-- How the sources of data were divided at the last start, as JSON: see `metisfl.federation.sources`.
+CREATE TABLE IF NOT EXISTS source_division (
+  id       INTEGER PRIMARY KEY CHECK (id = 1),
+  division TEXT NOT NULL
+);
+
 -- How long the federation has been active, see termination.maxActiveSeconds.
 CREATE TABLE IF NOT EXISTS active_time (
   id      INTEGER PRIMARY KEY CHECK (id = 1),

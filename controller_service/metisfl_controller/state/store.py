@@ -23,6 +23,7 @@ from metisfl.archive.manifest import FROZEN_FILE, model_file
 from metisfl.archive.reading import UNFINISHED
 from metisfl.federation import fixed_fields
 from metisfl.federation.partitions import EARLIER_PLAN, PartitionPlan
+from metisfl.federation.sources import Division, division_text, parse_division
 from metisfl.formats import FIRST_STATE, migrate_state, state_format
 from metisfl.host.disks import disk_errors
 from metisfl.host.durability import make_directory
@@ -488,7 +489,16 @@ class Store:
         except (OSError, ValueError) as error:
             raise StateError(f"cannot use {file}: {error}; {RESTORE}") from error
 
-    def record_partition_plan(self, plan: PartitionPlan) -> None:
+    def division(self) -> Division | None:
+        """The last one that was recorded, or None for the history of an earlier release. Raises StateError."""
+        row = self._one("SELECT division FROM source_division")
+        try:
+            return None if row is None else parse_division(str(row[0]))
+        except (TypeError, ValueError) as error:
+            raise StateError(f"cannot use {self.directory / 'history.sqlite'}: {error}; {RESTORE}") from error
+
+    def record_partitions(self, plan: PartitionPlan, division: Division) -> None:
+        self._database.execute("INSERT OR REPLACE INTO source_division VALUES (1, ?)", (division_text(division),))
         self._database.execute("INSERT OR REPLACE INTO partition_plan (id, plan) VALUES (1, ?)", (plan.text(),))
 
     def record_active_seconds(self, seconds: float) -> None:

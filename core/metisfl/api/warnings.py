@@ -263,7 +263,9 @@ class WarningReason(StrEnum):
     HELD_OUT_EXAMPLES_TRAINED = "HeldOutExamplesTrained"
     """A learner's held-out examples are also its training examples, or those of another learner of a local run."""
     EXAMPLES_REPEATED = "ExamplesRepeated"
-    """Several learners of a local run train on the same examples, which therefore count several times."""
+    """Several learners of a local run train on the same examples, which therefore count several times. At an
+    external site: other learners are given the same path, and the site has not confirmed with `metisfl join -p` that
+    the data is its own."""
     CLASSES_DIFFER = "ClassesDiffer"
     """The same label stands for different classes in two data sets, for example because the test folder lacks a
     class."""

@@ -12,6 +12,7 @@ from typing import Any
 from metisfl.federation.aggregator_pods import pod_settings
 from metisfl.federation.inheritance import Settings, inherited_settings
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.spec import API_GROUP, API_VERSION, KIND, Federation, LearnerGroup, parse_federation
 from metisfl.spec.aggregators import ParentSpec, PartitionSpec
 from metisfl.spec.security import TlsMode
@@ -24,16 +25,24 @@ AGGREGATORS = "groups"
 """Its name if the members are further aggregators."""
 
 
-def groups_of(federation: Federation, plan: PartitionPlan) -> dict[str, Federation]:
+def groups_of(federation: Federation, plan: PartitionPlan, *, on_one_machine: bool = False) -> dict[str, Federation]:
     """The federations behind a federation's aggregators, by the aggregator's id. `plan`: who has which share of the
-    data; an aggregator without one is left out."""
-    return {
-        f"{group.name}-{ordinal}": _group_of(federation, group, ordinal, PartitionSpec(index=index, count=plan.count))
-        for group in federation.spec.training_groups
-        if group.aggregator is not None
-        for ordinal in range(min(group.pods, plan.room(group.name)))
-        for index in [plan.index(group.name, ordinal)]
-    }
+    data; an aggregator without one is left out. `on_one_machine`: see `Sources`."""
+    sources = Sources(federation.spec, plan, on_one_machine=on_one_machine)
+    groups = {}
+    for group in federation.spec.training_groups:
+        if group.aggregator is None:
+            continue
+        for ordinal in range(min(group.pods, plan.room(group.name))):
+            parent = ParentSpec(
+                federation=federation.metadata.name,
+                group=group.name,
+                ordinal=ordinal,
+                partition=PartitionSpec(index=plan.index(group.name, ordinal), count=plan.count),
+                source_partitions=sources.partitions(group.name, ordinal) or None,
+            )
+            groups[f"{group.name}-{ordinal}"] = _group_of(federation, group, parent)
+    return groups
 
 
 def group_name(federation: str, group: str, ordinal: int) -> str:
@@ -47,7 +56,7 @@ def derive_group(
     """The federation of a group, in a cluster, in a local run or at a site. `settings`: see `inheritance`; all other
     fields have their defaults. Raises SpecError."""
     spec: dict[str, Any] = {
-        "parent": parent.model_dump(mode="json", by_alias=True),
+        "parent": parent.model_dump(mode="json", by_alias=True, exclude_none=True),
         "learner": {"parameters": dict(parameters)},
         "learnerGroups": [group.model_dump(mode="json", by_alias=True, exclude_defaults=True) for group in members],
         "protocol": {"synchronous": {}},
@@ -63,15 +72,15 @@ def derive_group(
     )
 
 
-def _group_of(federation: Federation, group: LearnerGroup, ordinal: int, partition: PartitionSpec) -> Federation:
+def _group_of(federation: Federation, group: LearnerGroup, parent: ParentSpec) -> Federation:
     name, spec = federation.metadata.name, federation.spec
     own: dict[str, Any] = {"security.tls.mode": (TlsMode.AUTO if spec.security.tls.enabled else TlsMode.DISABLED).value}
     if spec.privacy is not None:
         # The field is immutable, so existing groups must keep it even if it is empty.
         own["privacy"] = {}
     return derive_group(
-        group_name(name, group.name, ordinal),
-        ParentSpec(federation=name, group=group.name, ordinal=ordinal, partition=partition),
+        group_name(name, group.name, parent.ordinal),
+        parent,
         {**own, **inherited_settings(spec, at_site=False), **pod_settings(group, spec.controller)},
         [_members(group)],
         {**spec.learner.parameters, **group.parameters},

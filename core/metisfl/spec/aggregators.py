@@ -62,6 +62,14 @@ class ParentSpec(SpecModel):
     """The partition of the parent federation's data that is assigned to this group. The group's learners divide it
     among themselves."""
 
+    source_partitions: Annotated[dict[str, PartitionSpec], Field(max_length=65)] | None = None
+    """The group's partition of the data that a learner parameter names, by the parameter's name. It is set if not all
+    learners of the parent were given the same data."""
+
+
+PARENT_SHAPE = ("federation", "group", "ordinal", "partition")
+"""The fixed fields of `spec.parent`."""
+
 
 class _Requirement(NamedTuple):
     """What a federation must be like for updates to come as the means of several learners' updates."""

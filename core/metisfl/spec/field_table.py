@@ -12,6 +12,7 @@ from typing import NamedTuple
 from pydantic.alias_generators import to_camel
 
 from metisfl.spec.aggregation_rules import PROPERTIES
+from metisfl.spec.aggregators import PARENT_SHAPE
 from metisfl.spec.constraint import Fixed
 from metisfl.spec.groups import AGGREGATOR_SHAPE
 from metisfl.spec.pods import PodOptions
@@ -24,7 +25,7 @@ class Fix(Enum):
     VALUE = auto()
     SECTION = auto()  # The whole member of `spec` that contains the field.
     PRESENCE = auto()  # Once the field is set, it cannot be removed.
-    SHAPE = auto()  # Whether an aggregator is set, and its AGGREGATOR_SHAPE.
+    SHAPE = auto()  # Whether the object is set, and its members in _SHAPES.
 
 
 class InGroups(Enum):
@@ -72,6 +73,7 @@ _NO_KEYS = "clients do not encrypt; without it, the model is the same up to roun
 _NO_RANGE = "clients do not clip single values; remove it, or use `metisfl run`"
 _NO_GROUPS = "all clients are connected to one controller"
 _NO_PAUSES = "simulated time has no pauses, so set maxDurationSeconds instead"
+_SHAPES = {"aggregator": AGGREGATOR_SHAPE, "parent": PARENT_SHAPE}
 _POD = " ".join(map(to_camel, PodOptions.model_fields))
 _ROUND = "quorumPercent roundDeadlineSeconds"
 
@@ -132,7 +134,7 @@ ROWS: tuple[Row, ...] = (
     *_rows("privacy.differentialPrivacy", "clipNorm noiseMultiplier", SECTION, INHERITED_WHOLE, SIMULATED),
     *_rows("privacy.differentialPrivacy", "metrics evaluatedVersions", SECTION, INHERITED_WHOLE, SIMULATED),
     Row("privacy.differentialPrivacy.sharedNoise", SECTION, INHERITED_WHOLE, SIMULATED),
-    Row("parent", VALUE, OWN, _NO_GROUPS),
+    Row("parent", Fix.SHAPE, OWN, _NO_GROUPS),
     *_rows("termination", "maxRounds maxDurationSeconds tooFewLearnersSeconds", NOTHING, OWN, SIMULATED),
     *_rows("termination", "targetMetric plateau", NOTHING, OWN, SIMULATED),
     Row("termination.maxActiveSeconds", NOTHING, OWN, _NO_PAUSES),
@@ -160,7 +162,7 @@ ROWS: tuple[Row, ...] = (
 def _fixed(row: Row) -> Fixed:
     keys = row.path.replace("learnerGroups.", "learnerGroups[].").split(".")
     *parents, field = keys[:1] if row.fixed is SECTION else keys
-    members = AGGREGATOR_SHAPE if row.fixed is Fix.SHAPE else ()
+    members = _SHAPES[field] if row.fixed is Fix.SHAPE else ()
     return Fixed(("spec", *parents), field, presence=row.fixed is Fix.PRESENCE, members=members)
 
 

@@ -33,7 +33,7 @@ OTHERS = "others"
 
 _UNCHECKED_ROWS = (
     "the policy's limits hold only if the group's learners have no examples in common, which cannot be checked without "
-    "spec.table: each learner must load only the share in context.partition, or data of its own"
+    "spec.table: each learner must load only the share in context.partition_of(), or data of its own"
 )
 _TERMS = (sys.executable, "-P", "-m", "metisfl_learner.aggregator.terms")
 

@@ -30,6 +30,7 @@ from metisfl.spec.derived import read_table
 from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
 from metisfl.wire.rpc import AGGREGATOR
+from metisfl.wire.sources import UNNAMED
 from metisfl_learner.connection.certificates import explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import REFUSALS, Retries
@@ -75,11 +76,20 @@ def group_terms(response: pb.JoinResponse, own_parameters: Mapping[str, str]) ->
     group, _, ordinal = response.learner_id.rpartition("-")
     try:
         partition = PartitionSpec(index=response.partition.index, count=response.partition.count)
+        parameters = {**response.parameters, **own_parameters}
+        parent = ParentSpec(
+            federation=response.federation,
+            group=group,
+            ordinal=int(ordinal),
+            partition=partition,
+            # The site's files are its own, so only the learners of its group divide them.
+            source_partitions=dict.fromkeys([*parameters, UNNAMED], PartitionSpec(index=0, count=1)),
+        )
         terms = GroupTerms(
-            parent=ParentSpec(federation=response.federation, group=group, ordinal=int(ordinal), partition=partition),
+            parent=parent,
             federation_uid=response.federation_uid,
             earlier_uids=list(response.earlier_uids),
-            parameters={**response.parameters, **own_parameters},
+            parameters=parameters,
             settings=json.loads(response.group_settings) if response.group_settings else _implied_settings(response),
             warnings={} if response.group_settings else {"GroupSettingsUnknown": _OLDER_CONTROLLER},
         )

@@ -133,7 +133,7 @@ class TableAccess:
         if self.evaluator:
             share = self.splitting.of_evaluator(share, source, evaluate_on, warn)
         by_position = self.splitting.by_position and spec.person is None
-        own, excluded = self._own_rows(rows.partition(*part) if part else rows, spec, log)
+        own, excluded = self._own_rows(self._partition(rows, part, log), spec, log)
         split = Split.of(own, spec, share, self.split_key, by_position=by_position)
         site = SiteRows(spec, split, log, self.by_person, excluded)
         if self.group is not None:
@@ -156,6 +156,14 @@ class TableAccess:
             self._count_held_out(site.split, spec.min_count, statistics.min_count if statistics else 1)
         self.input_names = InputNames.of({COLUMNS: table.features, CLASSES: table.classes})
         return table
+
+    def _partition(self, rows: Rows, part: tuple[int, int] | None, log: ContextLogger) -> Rows:
+        """This learner's partition of the rows. With `join --divide-rows`, the site's group divides them instead."""
+        if part is None or part[1] == 1 or (self.group is not None and self.group.parts > 1):
+            return rows
+        index, count = part
+        log.info("%s: other learners were given this table too; using partition %d of %d", rows.name, index + 1, count)
+        return rows.partition(index, count)
 
     def _own_rows(self, rows: Rows, spec: TableSpec, log: ContextLogger) -> tuple[Rows, list[int]]:
         """This learner's part of the rows that meet `spec.where`, and `flow.counts` of its other rows."""

@@ -32,6 +32,7 @@ from metisfl_learner.checks.training_checks import observed_task
 from metisfl_learner.compat.members import documented
 from metisfl_learner.context.parameters import Parameters
 from metisfl_learner.context.persons import PersonIds
+from metisfl_learner.context.sources import SourcePartitions
 from metisfl_learner.context.timeline import Timeline
 from metisfl_learner.context.usage import Usage
 from metisfl_learner.learner import (
@@ -159,6 +160,7 @@ def context_of(
         federation=terms.federation,
         parameters=Parameters({**terms.parameters, **parameters}),
         partition=terms.partition,
+        sources=SourcePartitions(terms.source_partitions, tuple(parameters), terms.possibly_shared),
         state_dir=state_dir,
         logger=logger,
         evaluator=terms.evaluator,

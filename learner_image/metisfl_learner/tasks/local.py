@@ -8,6 +8,7 @@ from pathlib import Path
 
 from metisfl import logs
 from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.federation.terms import differential_privacy_of, is_plain_mean, table_of, trained_on, transport_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import Federation
@@ -29,6 +30,7 @@ class LocalTerms:
     def __init__(self, federation: Federation, partitions: PartitionPlan, uid: str = "") -> None:
         spec, plain_mean = federation.spec, is_plain_mean(federation.spec)
         self._partitions = partitions
+        self._sources = Sources(spec, partitions, on_one_machine=True)
         self._groups = {
             group.name: Terms(
                 learner_id="",
@@ -57,14 +59,17 @@ class LocalTerms:
     def of(self, group: str, ordinal: int) -> Terms:
         terms, plan = self._groups[group], self._partitions
         share = terms.partition if terms.evaluator else PartitionPlace(plan.index(group, ordinal), plan.count)
-        return replace(terms, learner_id=f"{group}-{ordinal}", partition=share)
+        of_sources = {name: (each.index, each.count) for name, each in self._sources.partitions(group, ordinal).items()}
+        return replace(terms, learner_id=f"{group}-{ordinal}", partition=share, source_partitions=of_sources)
 
 
 def local_context(terms: Terms, parameters: Mapping[str, str], state_dir: Path | None = None) -> LearnerContext:
     """Its training is reproducible, and its tables use their own statistics. `parameters`: override the terms."""
     log = logs.logger("metisfl_learner", learner=terms.learner_id)
     tables = TableAccess(terms.table, evaluator=terms.evaluator, alone=True)
-    return context_of(terms, log, tables, state_dir=state_dir, fixed_seeds=True, parameters=parameters)
+    # All learners get these parameters, so a file that they name is not a site's own.
+    terms = replace(terms, parameters={**terms.parameters, **parameters})
+    return context_of(terms, log, tables, state_dir=state_dir, fixed_seeds=True, parameters={})
 
 
 def without_codec(prepared: PreparedLearner) -> PreparedLearner:

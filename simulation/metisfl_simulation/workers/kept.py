@@ -22,7 +22,7 @@ from metisfl_learner.learner import Learner, LearnerContext
 from metisfl_learner.state.seeds import seed_construction
 from metisfl_learner.state.snapshots import GLOBAL_GENERATORS, GlobalGenerator, Snapshot, SnapshotError, digest
 
-_OF_CLIENT = ("learner_id", "partition", "state_dir", "tables")
+_OF_CLIENT = ("learner_id", "partition", "sources", "state_dir", "tables")
 """The fields of a context that differ between the clients of a group, except for the logger."""
 
 _CLIENT_SEEDS = 0xB7E4_92D1

@@ -52,7 +52,8 @@ class MyLearner(TorchLearner):
         # stay together, and no image changes sides when you add others and continue the run.
         checksums = np.array([zlib.crc32(file.read_bytes()) for file, _ in found])
         held_out = checksums % 5 == 0
-        index, count = context.partition.index, context.partition.count  # Use 0, 1 if each learner has its own folder.
+        partition = context.partition_of(folder)  # Only learners that were given the same folder divide it.
+        index, count = partition.index, partition.count
         train = np.flatnonzero(~held_out & (checksums // 5 % count == index))
         test = np.flatnonzero(held_out)[index::count]
         if not len(train) or not len(test):

@@ -22,7 +22,7 @@ class Model(nn.Module):
 
 class MyLearner(TorchLearner):
     def __init__(self, context):
-        # Remove divide=True if each learner has a file of its own.
+        # Learners that were given the same file divide its rows. A learner with a file of its own uses all rows.
         table = context.table(context.parameters["data"], held_out=0.2, divide=True)
         super().__init__(
             context,

@@ -14,7 +14,7 @@ from metisfl.differential_privacy.accountant import Divergences, as_divergences,
 from metisfl.differential_privacy.budget import Budget, BudgetSpentError
 from metisfl.differential_privacy.shares import metrics_cost, statistics_cost
 from metisfl.federation.guarantee import guarantee_of
-from metisfl.federation.partitions import PartitionPlan
+from metisfl.federation.sources import Sources
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
 from metisfl.spec.transport import CodecName
@@ -87,7 +87,7 @@ class PrivacyAccount:
                 held_out = epsilon_of(metrics_cost(float(self._spec.epsilon), delta, share), delta)
         return max(self.spent.epsilon, held_out)
 
-    async def start(self, plan: PartitionPlan, *, is_group: bool) -> None:
+    async def start(self, sources: Sources, *, is_group: bool) -> None:
         """Warn of what the stored state does not say about the learners' rows. Raises StateError."""
         committed = self._committed
         if self.noise.facts.at_learners:
@@ -98,19 +98,28 @@ class PrivacyAccount:
                 self.cannot_know("the versions before this federation were trained without differential privacy")
             else:
                 self.cannot_know("learners may have spent more than the continued archive or claim records")
-        await self.divide(plan)
+        await self.divide(sources)
 
-    async def divide(self, plan: PartitionPlan) -> None:
-        """Record a partition plan, and warn if it moves rows that learners have trained on. Raises StateError."""
+    async def divide(self, sources: Sources) -> None:
+        """Record how the data is divided, and warn if that moves rows that learners have trained on. Raises
+        StateError."""
         committed = self._committed
-        before = await committed.in_store(committed.store.partition_plan)
-        if before is not None and plan != before and before.moves(committed.learners, plan):
-            message = "learners have other partitions than in earlier rounds, so held-out rows may have been trained on"
-            committed.warnings.add(WarningReason.PARTITIONS_CHANGED, message)
-            self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
+        plan = await committed.in_store(committed.store.partition_plan)
+        division = await committed.in_store(committed.store.division)
+        has_changed = plan != sources.plan or division != sources.division
+        if plan is not None and has_changed:
+            have_moved = sources.moves(committed.learners, plan, division)
+            if have_moved:
+                committed.warnings.add(
+                    WarningReason.PARTITIONS_CHANGED,
+                    "learners have other partitions than in earlier rounds, so held-out rows may have been trained on",
+                )
+            # A budget must also hold for code that takes its rows by context.partition from data that it finds itself.
+            if have_moved or plan.moves(committed.learners, sources.plan):
+                self.cannot_know("rows have moved to learners whose budgets do not include what these rows have cost")
         await committed.save_warnings()
-        if plan != before:
-            await committed.in_store(lambda: committed.store.record_partition_plan(plan))
+        if has_changed:
+            await committed.in_store(lambda: committed.store.record_partitions(sources.plan, sources.division))
 
     def cannot_know(self, why: str) -> None:
         """More may have been spent than is reported. The list of warnings stores all reasons."""

@@ -482,6 +482,27 @@ class JoinResponse(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class SourcePartitionsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___Partition: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___Partition | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     LEARNER_ID_FIELD_NUMBER: _builtins.int
     LEASE_FIELD_NUMBER: _builtins.int
     PARAMETERS_FIELD_NUMBER: _builtins.int
@@ -514,6 +535,8 @@ class JoinResponse(_message.Message):
     SENDS_MODEL_FIELD_NUMBER: _builtins.int
     SEED_FIELD_NUMBER: _builtins.int
     HAS_CONTRIBUTED_FIELD_NUMBER: _builtins.int
+    SOURCE_PARTITIONS_FIELD_NUMBER: _builtins.int
+    POSSIBLY_SHARED_FIELD_NUMBER: _builtins.int
     learner_id: _builtins.str
     """"<group>-<ordinal>"."""
     federation: _builtins.str
@@ -599,6 +622,16 @@ class JoinResponse(_message.Message):
     def encryption(self) -> Global___Encryption:
         """Set if updates, and all versions after version 0, are encrypted with the learners' model key."""
 
+    @_builtins.property
+    def source_partitions(self) -> _containers.MessageMap[_builtins.str, Global___Partition]:
+        """The learner's partition of the data that a parameter names, among the learners that were given the same data
+        (metisfl.federation.sources). By the parameter's name; entries that equal `partition` are left out.
+        """
+
+    @_builtins.property
+    def possibly_shared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For external learners: the parameters with an absolute path that other learners are given too."""
+
     def __init__(
         self,
         *,
@@ -634,10 +667,12 @@ class JoinResponse(_message.Message):
         sends_model: _builtins.bool | None = ...,
         seed: _builtins.int | None = ...,
         has_contributed: _builtins.bool = ...,
+        source_partitions: _abc.Mapping[_builtins.str, Global___Partition] | None = ...,
+        possibly_shared: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "differential_privacy", b"differential_privacy", "encryption", b"encryption", "lease", b"lease", "partition", b"partition", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable", "_seed", b"_seed", "_sends_model", b"_sends_model", "_wrapped_name", b"_wrapped_name", "all_trainable", b"all_trainable", "analyses", b"analyses", "capabilities", b"capabilities", "codec", b"codec", "compression", b"compression", "compression_level", b"compression_level", "control", b"control", "differential_privacy", b"differential_privacy", "earlier_uids", b"earlier_uids", "encryption", b"encryption", "evaluator", b"evaluator", "federation", b"federation", "federation_uid", b"federation_uid", "frozen_scales", b"frozen_scales", "group_settings", b"group_settings", "has_contributed", b"has_contributed", "learner_id", b"learner_id", "lease", b"lease", "parameters", b"parameters", "partition", b"partition", "plain_mean", b"plain_mean", "possibly_shared", b"possibly_shared", "preparation", b"preparation", "secure_aggregation", b"secure_aggregation", "seed", b"seed", "sends_model", b"sends_model", "source_partitions", b"source_partitions", "stable_split", b"stable_split", "statistics", b"statistics", "table", b"table", "topk_fraction", b"topk_fraction", "trained_on", b"trained_on", "updates", b"updates", "wrapped_name", b"wrapped_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__all_trainable: _TypeAlias = _typing.Literal["all_trainable"]  # noqa: Y015
     _WhichOneofArgType__all_trainable: _TypeAlias = _typing.Literal["_all_trainable", b"_all_trainable"]  # noqa: Y015

@@ -193,7 +193,7 @@ class RunFolder:
         names of the aggregators, which begin with that of the one `above`. Raises as `prepare` does, and SpecError."""
         plan = self.partitions.current(federation.spec)
         groups = {}
-        for name, below in groups_of(federation, plan).items():
+        for name, below in groups_of(federation, plan, on_one_machine=True).items():
             folder = self.group(name)
             uid = folder.prepare(below, resume=(folder.root / MARKER).exists())
             if self.continued.exists():

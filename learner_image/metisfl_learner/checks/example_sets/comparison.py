@@ -50,7 +50,7 @@ def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, wa
 
 def compare_with_peer(examples: LearnerExamples, peer: LearnerExamples, name: str, warn: Warn) -> None:
     """Warn if two learners have the same examples. They may share held-out examples that neither trains on."""
-    remedy = "give each learner its own data, or divide it by context.partition with a fixed seed"
+    remedy = "give each learner its own data, or divide it by context.partition_of() with a fixed seed"
     if shared_examples(examples.train, peer.train) or shared_examples(peer.train, examples.train):
         warn(
             "ExamplesRepeated",

@@ -1,0 +1,176 @@
+"""Finds the learners that were given the same source of data, and divides it among them alone. Pure.
+
+A source is the file or folder that a learner parameter names. The spec does not say which parameters are paths, so
+every parameter is treated as one, and the learner picks the parameter from which it reads its data.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from pathlib import PurePosixPath
+from posixpath import isabs, normpath
+from typing import Any, NamedTuple, TypeAlias
+
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.spec import FederationSpec, LearnerGroup
+from metisfl.spec.aggregators import PartitionSpec
+from metisfl.wire.sources import DATA, UNNAMED
+
+_OF_ONE_NODE = {"hostPath", "emptyDir", "ephemeral"}
+"""The kinds of volume whose content depends on where a pod runs, or on what its init containers write."""
+
+
+class Block(NamedTuple):
+    """A group's consecutive partitions of a source. They begin at `first`, and the source has `total` partitions."""
+
+    first: int
+    total: int
+
+
+_WHOLE = Block(0, 1)
+
+Division: TypeAlias = Mapping[str, Block | None]
+"""Each group's partitions of its main source, by the group's name. None stands for those of the partition plan."""
+
+
+class Sources:
+    """The sources of one federation. `on_one_machine`: there are no pods, so images and volumes have no effect."""
+
+    def __init__(self, spec: FederationSpec, plan: PartitionPlan, *, on_one_machine: bool = False) -> None:
+        self._spec = spec
+        self.plan = plan
+        groups = [group for group in spec.training_groups if group.name in plan.offsets]
+        self._groups = {group.name: group for group in sorted(groups, key=lambda group: plan.offsets[group.name])}
+        self._locations = {group.name: _locations(spec, group, on_one_machine) for group in groups}
+        self._blocks = {
+            group.name: {name: self._block(group, name) for name in self._locations[group.name]} for group in groups
+        }
+
+    def partitions(self, group: str, ordinal: int) -> dict[str, PartitionSpec]:
+        """Return a learner's partition of each source, by the parameter's name or UNNAMED. Sources for which this is
+        the learner's partition in the plan are left out. Raises ValueError if the plan has none for the learner."""
+        if group not in self._groups:
+            return {}
+        planned = (self.plan.index(group, ordinal), self.plan.count)
+        found = {}
+        for name, block in self._blocks[group].items():
+            if block is None:
+                continue
+            index = 0 if block == _WHOLE else block.first + ordinal
+            if (index, block.total) != planned:
+                found[name] = PartitionSpec.model_construct(index=index, count=block.total)
+        return found
+
+    def possibly_shared(self, group: str) -> list[str]:
+        """Return the parameters with which the spec gives one absolute path to a learner of this external group and to
+        other learners. Only the sites know whether that path is the same file on all of their machines."""
+        own = self._groups.get(group)
+        if own is None or not own.external:
+            return []
+        names = []
+        for name, value in {**self._spec.learner.parameters, **own.parameters}.items():
+            inheriting = [each for each in self._groups.values() if name not in each.parameters]
+            receivers = [own] if name in own.parameters else inheriting
+            if isabs(value) and sum(each.size for each in receivers) > 1:
+                names.append(name)
+        return names
+
+    @property
+    def division(self) -> Division:
+        """How the main sources are divided. The main source of a group is its parameter `data`, if it has that."""
+        return {group: blocks.get(DATA, blocks[UNNAMED]) for group, blocks in self._blocks.items()}
+
+    def moves(self, learners: Collection[str], plan: PartitionPlan, division: Division | None) -> bool:
+        """Return whether rows that one of these learners had under an earlier plan and division now go to another
+        learner. `division` is None if an earlier release ran, which divided every source by the plan."""
+        for group in {learner.rpartition("-")[0] for learner in learners} & plan.offsets.keys():
+            before = None if division is None else division.get(group)
+            now = self.division.get(group)
+            earlier = before or Block(plan.offsets[group], plan.count)
+            members = (learner for learner in learners if learner.rpartition("-")[0] == group)
+            if now == _WHOLE:
+                has_moved = division is not None and earlier != _WHOLE
+            elif group not in self._groups:
+                has_moved = before != _WHOLE and plan.moves(members, self.plan)
+            elif before is None and now is None:
+                has_moved = plan.moves(members, self.plan)
+            elif earlier != (now or Block(self.plan.offsets[group], self.plan.count)):
+                has_moved = True
+            else:
+                # Code without a table may divide the source by context.partition.
+                has_moved = self._spec.table is None and plan.moves(members, self.plan)
+            if has_moved:
+                return True
+        return False
+
+    def _block(self, group: LearnerGroup, name: str) -> Block | None:
+        """Return the group's partitions of the source that the parameter `name` gives it."""
+        location = self._locations[group.name][name]
+        if location is None:
+            return _WHOLE
+        readers = [each for each in self._groups.values() if self._locations[each.name].get(name) == location]
+        sizes = [min(each.size, self.plan.room(each.name)) for each in readers]
+        first = sum(sizes[: readers.index(group)])
+        total = max(sum(sizes), 1)
+        if (parent := self._spec.parent) is not None:
+            above = (parent.source_partitions or {}).get(name, parent.partition)
+            return Block(above.index * total + first, above.count * total)
+        is_own = total == 1 and (name in group.parameters or len(self.plan.offsets) > 1)
+        if len(readers) == len(self._groups) and not is_own:
+            # The plan reserves partitions, so that no rows move when learners are added or removed.
+            return None
+        return Block(first, total)
+
+
+def _locations(spec: FederationSpec, group: LearnerGroup, on_one_machine: bool) -> dict[str, object]:
+    """Return a value for each source of the group, which is equal for groups that have the same source. It is None if
+    each learner has files of its own."""
+    parameters = {**spec.learner.parameters, **group.parameters}
+    if group.external:
+        return dict.fromkeys([*parameters, UNNAMED])
+    if on_one_machine:
+        return {name: normpath(value) for name, value in parameters.items()} | {UNNAMED: []}
+    mounts = {normpath(str(mount.get("mountPath"))): mount for mount in group.volume_mounts}
+    locations = {name: _location(normpath(value), group, mounts) for name, value in parameters.items()}
+    # The code may read from any volume, except for scratch space such as /dev/shm.
+    with_data = [path for path in sorted(mounts) if "emptyDir" not in _volume(group, mounts[path])]
+    everything = [_location(path, group, mounts) for path in with_data]
+    return locations | {UNNAMED: None if None in everything else everything}
+
+
+def _location(path: str, group: LearnerGroup, mounts: Mapping[str, Mapping[str, Any]]) -> object:
+    """Return where a path in the group's pods leads, or None if that differs between the pods."""
+    above = [folder for folder in mounts if PurePosixPath(path).is_relative_to(folder)]
+    if not above:
+        # A relative path is part of the project, which all groups share.
+        return (group.image, path) if isabs(path) else path
+    folder = max(above, key=len)
+    mount = mounts[folder]
+    if "subPathExpr" in mount:
+        return None
+    volume = _volume(group, mount)
+    inside = PurePosixPath(str(mount.get("subPath", ""))) / PurePosixPath(path).relative_to(folder)
+    if _OF_ONE_NODE.isdisjoint(volume):
+        return volume, inside
+    return volume, inside, group.node_selector, group.affinity, group.init_containers
+
+
+def _volume(group: LearnerGroup, mount: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the mounted volume without the fields that do not affect its content."""
+    volume = next((each for each in group.volumes if each.get("name") == mount.get("name")), {})
+    return {
+        kind: {field: value for field, value in fields.items() if field != "readOnly"}
+        for kind, fields in volume.items()
+        if isinstance(fields, dict)
+    }
+
+
+def division_text(division: Division) -> str:
+    """Return the division as JSON, for the controller's history."""
+    return json.dumps(division, sort_keys=True)
+
+
+def parse_division(text: str) -> Division:
+    """Read what `division_text` has written. Raises ValueError and TypeError."""
+    return {group: block and Block(*block) for group, block in dict(json.loads(text)).items()}
