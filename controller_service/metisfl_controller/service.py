@@ -63,6 +63,7 @@ from metisfl_controller.state.records import StateError
 from metisfl_controller.state.registry import Registry
 from metisfl_controller.state.requests import read_request
 from metisfl_controller.state.store import Store
+from metisfl_controller.state.weights import Weighing
 from metisfl_controller.transfers.given_model import EarlierFederation, open_given_model
 from metisfl_controller.transfers.uploads import Uploads
 
@@ -185,7 +186,7 @@ async def create_conductor(
         stored=transport.stored,
         stored_updates=stored_updates(aggregation, spec.total_learners),
     )
-    committed = CommittedState(store, memory, transport)
+    committed = CommittedState(store, memory, transport, Weighing.of(spec))
     try:
         resumed = await load(committed, spec.protocol)
     except BaseException:

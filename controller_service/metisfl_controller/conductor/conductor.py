@@ -315,6 +315,8 @@ class Conductor:
                 self._background.start(self.committed.save_warnings())
             if self.committed.code.changed:
                 self._background.start(self.committed.save_code())
+            if self.committed.members.have_changed:
+                self._background.start(self.committed.save_members())
             if self._active_time.is_due:
                 self._background.start(self._active_time.save())
 
@@ -334,6 +336,7 @@ class Conductor:
             self._given_model.cancel()
         self.validator.close()
         self._background.start(self.committed.save_warnings())
+        self._background.start(self.committed.save_members())
         self._background.start(self._active_time.save())
         await self._background.finish(CLOSE_SECONDS)
         if self.update_writer is not None:
@@ -410,6 +413,8 @@ class Conductor:
 
     def _handle(self, event: m.Event) -> None:
         self.monitor.observe(event)
+        if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
+            self.monitor.note_member(event)
         before = self.machine.phase, self.machine.version
         for command in self.machine.handle(event, self.clock()):
             self._execute(command)
@@ -554,6 +559,7 @@ class Conductor:
         outcome = Outcome(state, command.reason, message, self.clock(), published)
         if command.complete:
             await self.committed.warn_if_best_is_missing()
+        await self.committed.weigh_up_to(published)
         await self.monitor.before_end(self.machine.plan, published)
         await self._active_time.before_end(command.reason)
         self.delivering = True

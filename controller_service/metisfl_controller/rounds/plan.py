@@ -102,6 +102,9 @@ class Plan:
     revoked: frozenset[str] = frozenset()
     """Learners whose access was revoked."""
 
+    external_groups: frozenset[str] = frozenset()
+    """The groups whose learners run at sites, which may be away for a long time."""
+
     gather_grace: float = 15.0
     """How long the first start waits for further learners after `min_learners` are ready, so that version 0 does not
     depend on which pod starts first."""
@@ -156,6 +159,7 @@ class Plan:
             selection=selection,
             group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
             revoked=frozenset(spec.security.revoked),
+            external_groups=frozenset(group.name for group in spec.training_groups if group.external),
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,
             target=_target(termination.target_metric),

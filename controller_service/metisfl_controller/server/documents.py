@@ -26,6 +26,7 @@ from metisfl.api import (
     RocCurve,
     RoundDocument,
     RoundProgress,
+    TrainedOn,
     UpdateDocument,
 )
 from metisfl.api.documents import LearnerState
@@ -39,10 +40,12 @@ from metisfl.text import listed
 from metisfl.wire.input_names import CLASSES
 from metisfl_controller.conductor.conductor import Conductor
 from metisfl_controller.conductor.learners.activities import Activity
+from metisfl_controller.conductor.monitoring.final_version.account import Account
 from metisfl_controller.rounds.evaluation.evaluators import Evaluator
 from metisfl_controller.rounds.phases import Phase
 from metisfl_controller.rounds.training.interface import RoundStatus
 from metisfl_controller.rounds.values.evaluation import Mean, noisy_counts
+from metisfl_controller.rounds.values.names import by_number
 from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.kept_updates import KeptUpdate
@@ -67,6 +70,8 @@ def federation_document(
 ) -> FederationDocument:
     """`GET /v1/federation`. `published_version`: the final version, if there is one. `listed`: the learners and
     evaluators in the document; by default, all."""
+    account = conductor.monitor.account(conductor.machine.plan)
+    not_returned = _not_returned(conductor, account) if listed is None else []
     listed = conductor.registry.learners.values() if listed is None else listed
     learners = sorted(listed, key=lambda learner: (learner.group, learner.ordinal))
     machine, committed, spec = conductor.machine, conductor.committed, conductor.federation.spec
@@ -95,7 +100,8 @@ def federation_document(
         max_rounds=spec.termination.max_rounds if spec.kind.facts.has_rounds and not spec.parent else 0,
         committed_rounds=committed_rounds,
         round=_round_progress(machine.round, conductor) if machine.round else None,
-        learners=_learners(conductor, learners),
+        learners=_learners(conductor, learners, account) + not_returned,
+        trained_on=_trained_on(account) if account else None,
         desired_learners=conductor.registry.desired,
         evaluators=_evaluators(conductor, learners),
         desired_evaluators=conductor.registry.desired_evaluators,
@@ -291,13 +297,57 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
     )
 
 
-def _learners(conductor: Conductor, listed: list[Learner]) -> list[LearnerDocument]:
+def _learners(conductor: Conductor, listed: list[Learner], account: Account | None) -> list[LearnerDocument]:
     contributions = conductor.committed.contributions
     return [
-        LearnerDocument(**_seen(conductor, learner), contributions=contributions.get(learner.id, 0))
+        LearnerDocument(
+            **_seen(conductor, learner), **_shares(account, learner.id), contributions=contributions.get(learner.id, 0)
+        )
         for learner in listed
         if not learner.evaluator
     ] + [LearnerDocument(**refusal) for refusal in _refusals(conductor, evaluators=False)]
+
+
+def _not_returned(conductor: Conductor, account: Account | None) -> list[LearnerDocument]:
+    """Learners of the account that this controller has not met since it was restarted. Learners that are started with
+    the controller are about to return, unless the run has ended."""
+    if account is None or conductor.federation.spec.parent is not None:
+        return []
+    committed, registry = conductor.committed, conductor.registry
+    has_ended = committed.outcome is not None
+    documents = []
+    for name in by_number(account.entries.keys() - registry.learners.keys() - registry.refusals.keys()):
+        group, has_left = name.rpartition("-")[0], committed.members.get(name).has_left
+        if has_ended or group in conductor.machine.plan.external_groups:
+            documents.append(
+                LearnerDocument(
+                    id=name,
+                    group=group,
+                    connected=False,
+                    activity="Left" if has_ended or has_left else "Lost",
+                    state=LearnerState.LEFT if has_ended or has_left else LearnerState.LOST,
+                    code_sha256=committed.code.latest(name),
+                    train_examples=account.entries[name].examples,
+                    contributions=committed.contributions.get(name, 0),
+                    **_shares(account, name),
+                )
+            )
+    return documents
+
+
+def _shares(account: Account | None, learner: str) -> dict[str, Any]:
+    if account is None or (entry := account.entries.get(learner)) is None:
+        return {}
+    return {
+        "example_share": account.example_share(learner),
+        "weight_share": entry.weight_share,
+        "last_version": entry.last_version,
+    }
+
+
+def _trained_on(account: Account) -> TrainedOn:
+    used = [entry.used_examples for entry in account.entries.values() if entry.used_examples]
+    return TrainedOn(examples=sum(used), learners=len(used), members=account.members)
 
 
 def _evaluators(conductor: Conductor, listed: list[Learner]) -> list[EvaluatorDocument]:

@@ -32,12 +32,14 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.state.encryption import StoredEncryption
 from metisfl_controller.state.frozen_replacement import finish_replacement, replace_frozen
 from metisfl_controller.state.learner_code import CodeRecord
+from metisfl_controller.state.members import Members
 from metisfl_controller.state.models import read_metadata
 from metisfl_controller.state.records import DiskFailedError, Outcome, RoundRecord, Snapshot, StateError, StoredVersion
 from metisfl_controller.state.rule_states import StoredState
 from metisfl_controller.state.sources import Source
 from metisfl_controller.state.store import Store
 from metisfl_controller.state.warnings import WarningList
+from metisfl_controller.state.weights import ModelWeights, Weighing
 
 T = TypeVar("T")
 
@@ -45,7 +47,9 @@ T = TypeVar("T")
 class CommittedState:
     """The committed state of one federation. The thread that uses the store executes calls in order."""
 
-    def __init__(self, store: Store, memory: ModelMemory, transport: Transport) -> None:
+    def __init__(
+        self, store: Store, memory: ModelMemory, transport: Transport, weighing: Weighing | None = None
+    ) -> None:
         self.store = store
         self.transport = transport
         self._memory = memory
@@ -79,6 +83,9 @@ class CommittedState:
         """The largest number of examples that each learner has reported with an update."""
         self.learners: dict[str, History] = {}
         """The history of each learner in committed rounds."""
+        self.members = Members()
+        self.weights = ModelWeights(weighing or Weighing())
+        """Who has made the newest version or, after the end, the published one."""
         self.counted: dict[str, str] = {}
         """The latest task of each learner whose result is in a version."""
         self.warnings = WarningList(logger(__name__))
@@ -127,7 +134,22 @@ class CommittedState:
             self.observed = await self.in_store(lambda: self.store.observed(newest))
         for record in await self.in_store(self.store.rounds):
             self._count(record)
+        self.members = Members(await self.in_store(self.store.members))
+        if self.outcome is None:
+            self.members.mark_away({*self.members.known, *self.contributions})
+        else:
+            await self.weigh_up_to(self.outcome.published_version)
         return snapshot
+
+    async def weigh_up_to(self, version: int | None) -> None:
+        """Make `weights` describe this version, if the run has ended with an earlier one than the newest."""
+        newest = self.weights.newest
+        if version is None or newest is None or version >= newest.version:
+            return
+        weights = ModelWeights(self.weights.weighing)
+        for record in await self.in_store(lambda: self.store.rounds(0, version)):
+            weights.add(record)
+        self.weights = weights
 
     async def _restore_key_fingerprint(self) -> None:
         encryption, latest = self.store.encryption, self.latest
@@ -297,7 +319,13 @@ class CommittedState:
             entries, self.code.changed = list(self.code), False
             await self.in_store(lambda: self.store.record_learner_code(entries))
 
+    async def save_members(self) -> None:
+        """Store the members that have changed."""
+        if changed := self.members.unsaved():
+            await self.in_store(lambda: self.store.record_members(changed))
+
     async def record_outcome(self, outcome: Outcome) -> None:
+        await self.save_members()
         await self.save_code()
         if (number := outcome.published_version) is not None:
             self.published_version = await self.in_store(lambda: self.store.version(number))
@@ -310,6 +338,7 @@ class CommittedState:
         self._thread.shutdown()
 
     def _count(self, record: RoundRecord) -> None:
+        self.weights.add(record)
         for learner, contribution in record.contributed.items():
             self.examples[learner] = max(self.examples.get(learner, 0), contribution.examples)
             self.contributions[learner] = self.contributions.get(learner, 0) + 1

@@ -132,6 +132,7 @@ class RoundHistory:
         ):
             tasks.setdefault(version, []).append(task)
         means = self._training_means(*span)
+        scales = self._scales(rows[0]["version"], rows[-1]["version"])
         mergers = dict(self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", span))
         return [
             RoundRecord(
@@ -141,9 +142,18 @@ class RoundHistory:
                 tasks=tuple(tasks.get(row["version"], ())),
                 stored_means=means.get(row["number"]),
                 merger=mergers.get(row["number"], ""),
+                scales=scales.get(row["version"], {}),
             )
             for row in rows
         ]
+
+    def _scales(self, first: int, last: int) -> dict[int, dict[str, float]]:
+        scales: dict[int, dict[str, float]] = {}
+        for version, task, scale in self._database.execute(
+            "SELECT version, task, scale FROM task_scales WHERE version BETWEEN ? AND ?", (first, last)
+        ):
+            scales.setdefault(version, {})[task] = scale
+        return scales
 
     def _training_means(self, first: int, last: int) -> dict[int, dict[str, Mean]]:
         means: dict[int, dict[str, Mean]] = {}
@@ -199,6 +209,10 @@ class RoundHistory:
             )
         self._database.executemany(
             "INSERT INTO tasks (id, version) VALUES (?, ?)", [(task, record.version) for task in record.tasks]
+        )
+        self._database.executemany(
+            "INSERT OR REPLACE INTO task_scales (version, task, scale) VALUES (?, ?, ?)",
+            [(record.version, task, scale) for task, scale in record.scales.items()],
         )
 
     def insert_reports(self, version: int, reports: Mapping[str, EvaluationReport]) -> None:

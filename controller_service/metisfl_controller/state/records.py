@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from metisfl.archive.manifest import model_file
 from metisfl.wire.layout import Layout
@@ -73,6 +73,8 @@ class RoundRecord:
     """In a record from the history: the training means, if the stored reports are not enough to compute them."""
     merger: str = ""
     """In a swarm: the learner that has merged the updates."""
+    scales: Mapping[str, float] = field(default_factory=dict)
+    """With protocol Asynchronous: the scale of each task's update, by id. Releases before 0.6.0 did not store them."""
 
     @property
     def training_means(self) -> Mapping[str, Mean]:

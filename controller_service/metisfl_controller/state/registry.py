@@ -103,6 +103,8 @@ class Learner:
     model_sent: bool = False
     departure: str = ""
     """Without a lease: the value of LearnerState that says why, unless it is lost."""
+    has_left: bool = False
+    """Its site has said that it ends its participation for good. A learner that is only stopped may return."""
 
     @property
     def is_idle(self) -> bool:
@@ -253,6 +255,7 @@ class Registry:
         learner.ready, learner.activity, learner.progress = False, "Idle", 0.0
         learner.unresponsive, learner.downloaded_at = False, None
         learner.input_names, learner.departure = NO_NAMES, ""
+        learner.has_left = False
         self._by_lease[learner.lease] = learner
         self._present[group] += 1
         return learner

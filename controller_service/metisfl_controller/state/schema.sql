@@ -94,6 +94,23 @@ CREATE TABLE IF NOT EXISTS tasks (
 
 CREATE INDEX IF NOT EXISTS tasks_by_version ON tasks (version);
 
+-- With protocol Asynchronous: the factor, from mixing and staleness, with which a task's result has entered its version.
+CREATE TABLE IF NOT EXISTS task_scales (
+  version INTEGER NOT NULL,
+  task    TEXT NOT NULL,
+  scale   REAL NOT NULL,
+  PRIMARY KEY (version, task)
+) WITHOUT ROWID;
+
+-- The learners that train, as they were last seen before the end of the run: see `state/members.py`.
+CREATE TABLE IF NOT EXISTS members (
+  learner       TEXT PRIMARY KEY,
+  examples      INTEGER NOT NULL,
+  is_aggregator INTEGER NOT NULL,
+  is_away       INTEGER NOT NULL,
+  has_left      INTEGER NOT NULL
+);
+
 -- Metrics of versions. Only conclusive ones can end the federation.
 CREATE TABLE IF NOT EXISTS evaluations (
   version    INTEGER NOT NULL REFERENCES versions (version),

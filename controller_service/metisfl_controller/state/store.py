@@ -44,6 +44,7 @@ from metisfl_controller.state.history import RoundHistory
 from metisfl_controller.state.inspection import RESTORE, check_file, check_history, is_damage
 from metisfl_controller.state.learner_code import LearnerCode, read_learner_code, write_learner_code
 from metisfl_controller.state.masked_sums import MaskedSums
+from metisfl_controller.state.members import Member, read_members, write_members
 from metisfl_controller.state.models import Allocate, read_model, remove_unfinished, write_model
 from metisfl_controller.state.privacy import PrivacyTable, SpenderTable
 from metisfl_controller.state.records import (
@@ -178,6 +179,7 @@ class Store:
                     (uid, name),
                 )
                 self._database.execute("DELETE FROM active_time")
+                self._database.execute("DELETE FROM members")
                 self._rule_states.adopt()
                 self._masked_sums.forget()
                 # Certificates of the other federation would keep learners with the same names from enrolling.
@@ -196,6 +198,7 @@ class Store:
             last = "(SELECT max(version) FROM versions WHERE stored)"
             for table in (
                 "tasks WHERE version",
+                "task_scales WHERE version",
                 "participants WHERE round",
                 "training_means WHERE round",
                 "mergers WHERE round",
@@ -290,6 +293,9 @@ class Store:
 
     def learner_code(self) -> list[LearnerCode]:
         return read_learner_code(self._database)
+
+    def members(self) -> dict[str, Member]:
+        return read_members(self._database)
 
     def versions(self) -> list[StoredVersion]:
         """All committed versions, oldest first. `stored`: whether the file is still kept."""
@@ -520,6 +526,10 @@ class Store:
     def record_learner_code(self, entries: Sequence[LearnerCode]) -> None:
         with self._transaction():
             write_learner_code(self._database, entries)
+
+    def record_members(self, changed: Mapping[str, Member]) -> None:
+        with self._transaction():
+            write_members(self._database, changed)
 
     def record_warnings(self, warnings: Sequence[WarningDocument]) -> None:
         with self._transaction():

@@ -21,6 +21,7 @@ from metisfl.api.documents import (
     RocCurve,
     RoundDocument,
     RoundProgress,
+    TrainedOn,
     UpdateDocument,
     WarningDocument,
 )
@@ -46,6 +47,7 @@ __all__ = [
     "RocCurve",
     "RoundDocument",
     "RoundProgress",
+    "TrainedOn",
     "UpdateDocument",
     "WarningDocument",
 ]

@@ -135,6 +135,17 @@ class LearnerDocument(_Document):
     train_examples: int = Field(default=0, description="Number of its training examples")
     test_examples: int = Field(default=0, description="Number of its held-out examples")
     contributions: int = Field(default=0, description="Number of committed rounds that it took part in")
+    example_share: float | None = Field(
+        default=None, exclude_if=_is_unset, description="Its share of the known training examples, from 0 to 1"
+    )
+    weight_share: float | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="Its share of the weight in `globalModel`, from 0 to 1; missing with a robust or custom rule",
+    )
+    last_version: int | None = Field(
+        default=None, exclude_if=_is_unset, description="The last version up to `globalModel` that it contributed to"
+    )
     last_seen: datetime | None = Field(default=None, description="When the controller last heard from it")
 
 
@@ -178,6 +189,19 @@ class GlobalModel(_Document):
     sha256: str
     location: str = Field(description="File name in the controller's state directory")
     bytes: int
+
+
+class TrainedOn(_Document):
+    """The training data behind a version, without the examples that are left out."""
+
+    examples: int
+    learners: int = Field(description="The number of learners that have these examples")
+    members: int = Field(description="The number of all learners that train, including those that have never joined")
+
+    def __str__(self) -> str:
+        noun = "example" if self.examples == 1 else "examples"
+        sites = "site" if self.members == 1 else "sites"
+        return f"{self.examples:,} {noun} at {self.learners:,} of {self.members:,} {sites}"
 
 
 class BestVersion(_Document):
@@ -286,6 +310,12 @@ class FederationDocument(_Document):
     roc_curves: list[RocCurve] = Field(default=[], description="ROC curves of the same versions")
     calibration_curves: list[CalibrationCurve] = Field(default=[], description="Calibration curves of up to 8 labels")
     global_model: GlobalModel | None = Field(default=None, description="The newest version, or the final one")
+    trained_on: TrainedOn | None = Field(
+        default=None,
+        exclude_if=_is_unset,
+        description="The `examples` behind `globalModel`, at so many `learners` of all `members`; missing before the "
+        "first round, and if participants are secret",
+    )
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
     compiling: KernelProgress | None = Field(
         default=None, description="Numbers of compiled and required kernels, during a machine's first run"

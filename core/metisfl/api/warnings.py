@@ -30,9 +30,11 @@ class WarningReason(StrEnum):
     """A learner's code or script crashed, and succeeded in a second attempt at the same task. A task gets no second
     attempt if it spends a privacy budget, returns NaN, or has overwritten the weights that it was given."""
     EXAMPLES_LEFT_OUT = "ExamplesLeftOut"
-    """Some learners did not contribute to the round that produced the final version, because they failed, were lost or
-    missed the deadline. The message gives their share of all training examples. This warning does not occur with
-    selection Poisson, whose participants are secret, or in a simulation whose clients take turns to connect."""
+    """The final version lacks some learners, whatever the cause. The message gives their share of all training
+    examples. With protocol Asynchronous or rule FedRec, a learner counts as missing once it has been silent for five of
+    its usual turns. An asynchronous learner also does if it has less than a quarter of the weight that
+    aggregation.weighting gives it. Learners that the selection has passed over do not count. This warning does not
+    occur if participants are secret, or in a simulation whose clients take turns to connect."""
     MODEL_DIVERGED = "ModelDiverged"
     """The loss indicates that the final model is unusable. One of four conditions holds. (1) The final loss is NaN or
     infinite. (2) It is more than twice the first loss. (3) It is above 90 % of the first loss, and is also more than

@@ -225,6 +225,7 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
         pooled={name: metric.pooled for name, metric in by_shown_name(document).items()},
         training_seconds=_training_seconds(document, now),
         warnings=document.warnings,
+        trained_on=document.trained_on,
         privacy=document.privacy,
         errors={metric.name: metric.error for metric in document.metrics if metric.error is not None},
     )

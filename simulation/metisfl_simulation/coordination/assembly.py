@@ -22,6 +22,7 @@ from metisfl.logs import logger
 from metisfl.text import plural
 from metisfl.wire.held import difference_sections
 from metisfl_controller.conductor.conductor import Conductor
+from metisfl_controller.conductor.monitoring.final_version.account import Population
 from metisfl_controller.configuration import Configuration
 from metisfl_controller.cpus import available_cpus
 from metisfl_controller.libraries import allow_scipy
@@ -156,7 +157,7 @@ class Coordination:
     async def _start_conductor(self, stack: AsyncExitStack) -> Conductor:
         conductor = await self._create_conductor()
         stack.push_async_callback(conductor.close)
-        conductor.monitor.expects_contributions = not self._scenario.rotates
+        conductor.monitor.population = Population(is_known=not self._scenario.rotates, stays=False)
         await conductor.start()
         self._conductor = conductor
         return conductor
@@ -174,7 +175,7 @@ class Coordination:
             self._clock,
             logger("metisfl.controller"),
             registry=Registry.of(scenario.whole.spec, scenario.partitions, LEASE_SECONDS),
-            plan=replace(Plan.of(federation.spec), group_sizes=scenario.clients.sizes),
+            plan=replace(Plan.of(federation.spec), group_sizes=scenario.clients.sizes, external_groups=frozenset()),
             simulated=True,
         )
 

@@ -16,7 +16,9 @@ from metisfl.spec.training import TrainingSpec
 from metisfl.spec.transport import CodecName
 from metisfl.wire.layout import Layout
 from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
+from metisfl.wire.rpc import AGGREGATOR
 from metisfl_controller.aggregation.registry import rule_classes
+from metisfl_controller.conductor.monitoring.final_version.account import Account, Population, account_of
 from metisfl_controller.conductor.monitoring.final_version.review import FINAL_REASONS, FinalReview
 from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters, replaces_written_value
 from metisfl_controller.rounds import messages as m
@@ -25,6 +27,7 @@ from metisfl_controller.rounds.policies.termination.target import Target
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, noisy_counts, totals
 from metisfl_controller.rounds.values.tasks import Kind
 from metisfl_controller.state.committed import CommittedState
+from metisfl_controller.state.members import Member
 from metisfl_controller.state.registry import Registry
 
 MISSED_ROUNDS = 3
@@ -57,8 +60,25 @@ class Monitor:
         self._loop = asyncio.get_running_loop()
         self._lost: dict[str, str] = {}
         """Why learners were lost, until a round is committed after their return."""
-        self.expects_contributions = True
-        """False if learners take part once and then leave, as in a simulation of a large population."""
+        self.population = Population()
+
+    def account(self, plan: Plan) -> Account | None:
+        """Who has made the newest version, or the final one; None if there is none yet, or if that is secret."""
+        if plan.sampling_rate is not None:
+            return None
+        committed = self._committed
+        return account_of(plan, committed.weights, committed.members, committed.examples, self.population)
+
+    def note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
+        """Record that a learner has come or gone. Secret participants and sampled clients leave no record."""
+        learner, members = self._registry.learners.get(event.learner), self._committed.members
+        if learner is None or self._hides_participants or not self.population.is_known:
+            return
+        if isinstance(event, m.LearnerReady):
+            members.put(learner.id, Member(event.examples, is_aggregator=learner.framework == AGGREGATOR))
+        else:
+            member = members.get(learner.id)
+            members.put(learner.id, member._replace(is_away=True, has_left=member.has_left or learner.has_left))
 
     def warn(self, warning: m.Warn) -> None:
         if warning.message:
@@ -240,8 +260,7 @@ class Monitor:
         """`final`: the version with which the run ends. A group's versions are judged by its parent."""
         self._unread_parameters.review(self._committed.contributions)
         if final and not self._is_group:
-            review = FinalReview(plan, self._registry, self._committed)
-            await review.warn(final, knows_members=self.expects_contributions)
+            await FinalReview(plan, self._committed).warn(final, self.account(plan))
         if self._committed.contributions:
             # The entry for unlisted learners is added again if there still are any.
             self._warnings.withdraw(WarningReason.NEVER_CONTRIBUTED, "")
@@ -258,7 +277,7 @@ class Monitor:
         return {name for name in names if name.rpartition("-")[0] not in registry.evaluators}
 
     def _check_contribution(self, learner: str) -> None:
-        if self.expects_contributions and learner not in self._committed.contributions:
+        if self.population.is_known and learner not in self._committed.contributions:
             history = self._committed.learners.get(learner)
             self._warnings.add(
                 WarningReason.NEVER_CONTRIBUTED,

@@ -60,6 +60,8 @@ class Versions:
     _rule: Rule | None = None
     _order: FoldOrder | None = None
     _round: int = 0
+    _scales: dict[str, float] = field(default_factory=dict)
+    """Those of the round's updates, by task, if the protocol has any."""
     _federation_started_at: float = 0.0
     _bytes_at_begin: tuple[int, int] = (0, 0)
 
@@ -169,6 +171,7 @@ class Versions:
         assert self._rule is not None
         self.abandon()
         self._round, self._federation_started_at = number, started_at
+        self._scales = {}
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
         async with self._turn:
@@ -180,6 +183,8 @@ class Versions:
         """Pass an upload to the rule and free its slot. It may have to wait for other uploads."""
         assert self._order is not None
         self._order.arrived(fold)
+        if self.committed.weights.weighing.scale is not None:
+            self._scales[str(fold.task)] = fold.scale
         folds = []
         async with self._turn:
             while following := self._order.next():
@@ -300,6 +305,7 @@ class Versions:
             lost=command.lost,
             tasks=tuple(map(str, command.tasks)),
             merger=command.merger,
+            scales=self._scales,
         )
         if command.secret:
             record = replace(record, contributed={}, tasks=(), bytes_received=0, bytes_sent=0)

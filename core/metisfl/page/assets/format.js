@@ -40,6 +40,12 @@ export function decimals(value) {
   return value === 0 || (Math.abs(value) >= 0.001 && Math.abs(value) < 1000) ? value.toFixed(4) : number(value);
 }
 
+/** A share from 0 to 1 as `12.5 %`. */
+export function percent(share) {
+  if (share === undefined) return "–";
+  return share > 0 && share < 0.0005 ? "< 0.1 %" : `${(100 * share).toFixed(1)} %`;
+}
+
 export function plural(count, noun) {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }

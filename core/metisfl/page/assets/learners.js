@@ -2,11 +2,18 @@
 
 import { activityText, kindOf, stateName } from "./activities.js";
 import { element, find, setText, show } from "./elements.js";
+import { percent } from "./format.js";
 import { byName, isHealthy } from "./state.js";
 import { Table } from "./table.js";
 
 const MAX_PROBLEMS = 50;
 const HELD_OUT_COLUMN = { title: "held-out examples", number: true, cell: ({ testExamples }) => testExamples };
+/** Each is left out if no learner has its field, as when participants are secret. */
+const ACCOUNT_COLUMNS = [
+  { title: "share of examples", field: "exampleShare", number: true, cell: ({ exampleShare }) => percent(exampleShare) },
+  { title: "share of weight", field: "weightShare", number: true, cell: ({ weightShare }) => percent(weightShare) },
+  { title: "last version", field: "lastVersion", number: true, cell: ({ lastVersion }) => lastVersion ?? "–" },
+];
 
 export class LearnersSection {
   static fields = ["learners", "evaluators", "gone", "federation", "absent"];
@@ -40,6 +47,7 @@ export class LearnersSection {
         { title: "rounds", number: true, cell: ({ contributions }) => `${contributions} of ${state.federation.committedRounds}` },
         { title: "training examples", number: true, cell: ({ trainExamples }) => trainExamples },
         HELD_OUT_COLUMN,
+        ...ACCOUNT_COLUMNS.filter(({ field }) => shown.some((learner) => learner[field] !== undefined)),
       ] : []),
     ]);
     show(find("#evaluators"), evaluators.length > 0);

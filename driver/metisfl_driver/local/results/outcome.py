@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
 
-from metisfl.api import BestVersion, MetricValue, PrivacyDocument, WarningDocument
+from metisfl.api import BestVersion, MetricValue, PrivacyDocument, TrainedOn, WarningDocument
 from metisfl.api.analyses import AnalysesDocument
 from metisfl.api.changes import TrivialBaseline
 from metisfl.api.warnings import WarningReason
@@ -58,6 +58,7 @@ class Outcome:
 
     model: Path | None = None
     model_version: int | None = None
+    trained_on: TrainedOn | None = None
     best: BestVersion | None = None
     best_model: Path | None = None
     best_metrics: Mapping[str, MetricValue] = field(default_factory=dict)
@@ -104,6 +105,7 @@ class Outcome:
             "reason": self.reason,
             "message": self.message,
             "report": str(self.report) if self.report else None,
+            **({"trainedOn": self.trained_on.model_dump()} if self.trained_on else {}),
             **({"results": str(self.results)} if self.results else {}),
             **({"metricErrors": dict(self.errors)} if self.errors else {}),
             **({"privacy": self.privacy.model_dump(by_alias=True)} if self.privacy else {}),
@@ -134,6 +136,8 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
         lines.append(f"the last lines of {shown_path(outcome.failed_process.log)}:")
         lines += [f"  {line}" for line in outcome.failed_process.lines] or ["  (empty)"]
     lines += _metric_lines(outcome)
+    if outcome.trained_on:
+        lines.append(f"  data     {outcome.trained_on}")
     lines += [f"  privacy  {outcome.privacy}"] if outcome.privacy else []
     lines += [f"           {outcome.privacy.scope}"] if outcome.privacy and outcome.privacy.scope else []
     paths = {

@@ -1,1 +1,1 @@
-"""Warnings about the version with which a run ends."""
+"""Who has made the version with which a run ends, and warnings about it."""

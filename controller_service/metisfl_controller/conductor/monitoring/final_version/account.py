@@ -1,0 +1,196 @@
+"""The account of who has made a version: each learner's examples, its weight, and its last contribution. Pure.
+
+The table of learners, the summary and the warning ExamplesLeftOut all come from it. It does not ask why a learner is
+missing, only whether the selection has passed it over.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from metisfl.text import listed
+from metisfl_controller.rounds.plan import Plan
+from metisfl_controller.rounds.values.names import by_number
+from metisfl_controller.state.members import Member, Members
+from metisfl_controller.state.weights import Blend, Contributor, ModelWeights
+
+MISSED_TURNS = 5
+"""If versions keep earlier updates, a learner is left out once it has been silent for so many of its usual turns."""
+
+LEAST_OF_DUE_WEIGHT = 0.25
+"""An asynchronous learner is left out if it has less than this part of its due weight, now and over the whole run."""
+
+_NAMED_LEARNERS = 3
+
+
+@dataclass(frozen=True)
+class Population:
+    """What can be expected of the learners. The default is a real federation."""
+
+    is_known: bool = True
+    """False if the learners that join are only a sample, as in a simulation whose clients take turns to connect."""
+
+    stays: bool = True
+    """False if learners come and go by design, as simulated clients do."""
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One learner's part in a version."""
+
+    examples: int
+    missing_examples: int
+    """Those that the version should reflect, and does not. They are a part of an aggregator's examples, or all."""
+
+    weight_share: float | None
+    """None if the rule has no weights that are known."""
+
+    last_version: int | None
+    """None if it has never contributed."""
+
+    @property
+    def used_examples(self) -> int:
+        return 0 if self.last_version is None else self.examples - self.missing_examples
+
+
+@dataclass(frozen=True)
+class Account:
+    """The entries of all learners that are known, for one version."""
+
+    version: int
+    entries: Mapping[str, Entry]
+    members: int
+    """The number of learners, including those that are expected and have never joined."""
+
+    examples: int | None
+    """The examples of all entries; None if these are only a sample of the learners."""
+
+    keeps_earlier_updates: bool
+
+    def example_share(self, learner: str) -> float | None:
+        entry = self.entries[learner]
+        return entry.examples / self.examples if entry.examples and self.examples else None
+
+    def examples_left_out(self) -> str:
+        """The message of the warning ExamplesLeftOut; empty if there are none."""
+        names = by_number(name for name, entry in self.entries.items() if entry.missing_examples)
+        if not names or not self.examples:
+            return ""
+        names.sort(key=lambda name: self.entries[name].missing_examples, reverse=True)
+        missing = sum(entry.missing_examples for entry in self.entries.values())
+        whole = "training examples" if len(self.entries) == self.members else "known training examples"
+        part = f"{100 * missing / self.examples:.3g} % of the {whole} ({missing:,} of {self.examples:,})"
+        if self.keeps_earlier_updates:
+            return (
+                f"the final version {self.version} was made with little or no recent training on {part}, which are at "
+                f"{listed(map(self._described, names), _NAMED_LEARNERS)}; check whether these learners are away or slow"
+            )
+        return (
+            f"the final version {self.version} was made without {part}, which are at {listed(names, _NAMED_LEARNERS)}; "
+            "to include them, continue the run for another round"
+        )
+
+    def _described(self, learner: str) -> str:
+        entry = self.entries[learner]
+        if entry.last_version is None:
+            return f"{learner} (in no version)"
+        return (
+            f"{learner} ({100 * (entry.weight_share or 0):.1f} % of the weight, last in version {entry.last_version})"
+        )
+
+
+def account_of(
+    plan: Plan, weights: ModelWeights, members: Members, most_examples: Mapping[str, int], population: Population
+) -> Account | None:
+    """The account of the newest version in `weights`; None before the first round, and if participants are secret.
+
+    `most_examples`: the largest number of examples that each learner has reported with an update.
+    """
+    if weights.newest is None:
+        return None
+    shares = weights.shares()
+    # A learner that was removed from the federation is listed as long as it is part of the model.
+    names = [name for name in {*members.known, *weights.contributors} if plan.is_member(name) or shares.get(name)]
+    turns = _Turns(plan, weights, shares, len(names), population)
+    entries = {}
+    for name in names:
+        member, contributor = members.get(name), weights.contributors.get(name)
+        used = contributor.examples if contributor else 0
+        is_left_out = population.is_known and plan.is_member(name) and turns.is_left_out(name, member, contributor)
+        examples = used or member.examples
+        if member.is_aggregator:
+            # An aggregator reports the examples of those of its learners that have delivered.
+            examples = max(member.examples, most_examples.get(name, 0))
+        missing = 0
+        if is_left_out:
+            missing = examples
+        elif contributor is not None:
+            missing = examples - used
+        entries[name] = Entry(
+            examples=examples,
+            missing_examples=missing,
+            weight_share=shares.get(name, 0.0) if weights.weighing.is_known else None,
+            last_version=contributor.last_version if contributor else None,
+        )
+    return Account(
+        version=weights.newest.version,
+        entries=entries,
+        members=_number_of_members(plan, names),
+        examples=sum(entry.examples for entry in entries.values()) if population.is_known else None,
+        keeps_earlier_updates=weights.weighing.blend is not Blend.ROUND,
+    )
+
+
+def _number_of_members(plan: Plan, names: list[str]) -> int:
+    """An external group is expected to have one learner, and any other group all of its learners."""
+    known = Counter(name.rpartition("-")[0] for name in names)
+    for group, size in (plan.group_sizes or {}).items():
+        expected = 1 if group in plan.external_groups else size
+        revoked = sum(name.rpartition("-")[0] == group for name in plan.revoked)
+        known[group] = max(known[group], expected - revoked)
+    return known.total()
+
+
+class _Turns:
+    """Decides whether a learner has had its due part in the newest version."""
+
+    def __init__(
+        self, plan: Plan, weights: ModelWeights, shares: Mapping[str, float], learners: int, population: Population
+    ) -> None:
+        assert weights.newest is not None
+        self._version = weights.newest.version
+        self._blend = weights.weighing.blend
+        self._stays = population.stays
+        self._selects = plan.buffering is None and (not plan.selects_all or plan.over_select > 0)
+        # Spare participants are meant to miss their round.
+        self._missed = frozenset() if plan.over_select else frozenset(weights.newest.lost)
+        self._turn = 1
+        """The number of versions in which each learner would contribute once."""
+        if self._selects or plan.buffering is not None:
+            self._turn = math.ceil(learners / max(1, len(weights.newest.tasks)))
+        self._underweight = _underweight(weights, shares) if plan.buffering is not None else set()
+
+    def is_left_out(self, name: str, member: Member, contributor: Contributor | None) -> bool:
+        was_available = name not in self._missed and not (member.is_away and self._stays)
+        if self._selects and was_available:
+            return False
+        if contributor is None:
+            return True
+        silence = self._version - contributor.last_version
+        if self._blend is Blend.ROUND:
+            return name in self._missed or silence >= self._turn
+        usual_turn = max(self._turn, contributor.last_version / contributor.versions)
+        return silence > MISSED_TURNS * usual_turn or name in self._underweight
+
+
+def _underweight(weights: ModelWeights, shares: Mapping[str, float]) -> set[str]:
+    """With mixing, a share depends on who has delivered last. So the share of the whole run must be small, too."""
+    of_run = weights.shares_of_run()
+    return {
+        name
+        for name, due in weights.due_shares().items()
+        if max(shares.get(name, 0.0), of_run.get(name, 0.0)) < LEAST_OF_DUE_WEIGHT * due
+    }

@@ -1,0 +1,67 @@
+"""What learners have announced and whether they are there, and the table of that in the history."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+
+class Member(NamedTuple):
+    """A learner that trains, as it was last seen before the end of the run."""
+
+    examples: int = 0
+    """The number of training examples that it has announced; 0 if it has not."""
+
+    is_aggregator: bool = False
+    is_away: bool = False
+    has_left: bool = False
+    """Its site has ended its participation for good."""
+
+
+class Members:
+    """The members by name, and which of them have changed since they were stored. Use it on the event loop."""
+
+    def __init__(self, stored: Mapping[str, Member] | None = None) -> None:
+        self.known: dict[str, Member] = dict(stored or {})
+        self._changed: set[str] = set()
+
+    @property
+    def have_changed(self) -> bool:
+        return bool(self._changed)
+
+    @property
+    def departed(self) -> frozenset[str]:
+        """The members that have left for good."""
+        return frozenset(name for name, member in self.known.items() if member.has_left)
+
+    def get(self, name: str) -> Member:
+        return self.known.get(name, Member())
+
+    def put(self, name: str, member: Member) -> None:
+        if self.known.get(name) != member:
+            self.known[name] = member
+            self._changed.add(name)
+
+    def mark_away(self, names: Iterable[str]) -> None:
+        for name in names:
+            self.put(name, self.get(name)._replace(is_away=True))
+
+    def unsaved(self) -> dict[str, Member]:
+        """The members that have changed since the last call, for the caller to store."""
+        changed = {name: self.known[name] for name in self._changed}
+        self._changed.clear()
+        return changed
+
+
+def read_members(database: sqlite3.Connection) -> dict[str, Member]:
+    rows = database.execute("SELECT learner, examples, is_aggregator, is_away, has_left FROM members")
+    return {name: Member(examples, *map(bool, flags)) for name, examples, *flags in rows}
+
+
+def write_members(database: sqlite3.Connection, members: Mapping[str, Member]) -> None:
+    """Add or replace these members, in the caller's transaction."""
+    database.executemany(
+        "INSERT OR REPLACE INTO members (learner, examples, is_aggregator, is_away, has_left) VALUES (?, ?, ?, ?, ?)",
+        [(name, *member) for name, member in members.items()],
+    )

@@ -1,0 +1,187 @@
+"""Attributes the newest model version to the learners whose updates have made it. Pure.
+
+The update of learner k enters its version with the factor c_k = s_k · p_k / Σ p, where p_k is its weight by
+`spec.aggregation.weighting`, the sum is over the version's updates, and s_k is the scale of a stale update. `Blend`
+says how these factors become shares of the model. Clipping, FedNova's normalisation and a server optimiser change the
+length of updates, and are not part of their weights.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import NamedTuple
+
+from metisfl.spec import FederationSpec
+from metisfl.spec.aggregation_rules import PROPERTIES, AggregationRule
+from metisfl.spec.protocol import AsynchronousSpec
+from metisfl_controller.aggregation.optimizers.choice import step_of
+from metisfl_controller.rounds.policies.parameters import Buffering
+from metisfl_controller.rounds.policies.weighting import WEIGHTINGS, Weigh, training_examples
+from metisfl_controller.rounds.values.tasks import TaskId
+from metisfl_controller.state.records import RoundRecord
+
+_SMALLEST_UNIT = 1e-100
+
+
+class Blend(Enum):
+    """How a version is made from updates."""
+
+    ROUND = auto()
+    """It is the mean of one round's models, so a learner's share is c_k."""
+
+    LATEST = auto()
+    """It is the mean of each learner's latest model (FedRec), so a share is proportional to the latest s_k · p_k."""
+
+    MIXED = auto()
+    """It is (1 − c_k) · previous version + c_k · model (FedAsync), so each version reduces all earlier shares. The
+    initial model has the rest."""
+
+    SUMMED = auto()
+    """It is the initial model plus all updates (FedBuff), so a share is proportional to the sum of all c_k."""
+
+
+@dataclass(frozen=True)
+class Weighing:
+    """How a federation weighs its updates."""
+
+    blend: Blend = Blend.ROUND
+    weigh: Weigh = training_examples
+    is_known: bool = True
+    """False if the values of the updates decide how much each counts, as with a robust rule or a user's own."""
+
+    scale: Callable[[int], float] | None = None
+    """The scale of an update by its staleness, for rounds of releases that did not store it. None without staleness."""
+
+    @classmethod
+    def of(cls, spec: FederationSpec) -> Weighing:
+        rule, protocol = spec.aggregation.rule, spec.protocol.member
+        is_known = not PROPERTIES[rule].robust and rule is not AggregationRule.CUSTOM
+        weighing = cls(Blend.ROUND, WEIGHTINGS[spec.aggregation.weighting], is_known)
+        if isinstance(protocol, AsynchronousSpec):
+            buffering = Buffering.of(protocol)
+            mixes = buffering.size == 1 and step_of(spec.aggregation.server_optimizer) is None
+            weighing = replace(
+                weighing,
+                blend=Blend.MIXED if mixes else Blend.SUMMED,
+                scale=lambda staleness: buffering.mixing * buffering.weight(staleness),
+            )
+        if rule is AggregationRule.FED_REC:
+            return replace(weighing, blend=Blend.LATEST)
+        return weighing
+
+
+class Contributor(NamedTuple):
+    """What is known of a learner from its committed updates."""
+
+    last_version: int
+    versions: int
+    """The number of versions that it has contributed to."""
+
+    examples: int
+    """The number of examples behind its latest update."""
+
+    weight: float
+    """The weight p_k of its latest update."""
+
+
+class _Update(NamedTuple):
+    learner: str
+    weight: float
+    scale: float
+
+
+class ModelWeights:
+    """Receives the committed rounds in order. The work for a round depends only on the number of its updates."""
+
+    def __init__(self, weighing: Weighing) -> None:
+        self.weighing = weighing
+        self.newest: RoundRecord | None = None
+        """The newest round that has contributors. Rounds with secret participants have none."""
+        self.contributors: dict[str, Contributor] = {}
+        self._federation = ""
+        self._factor_sums: defaultdict[str, float] = defaultdict(float)
+        self._in_model: dict[str, float] = {}
+        """Each learner's part of the newest version, as a multiple of `_unit`."""
+        self._unit = 1.0
+
+    def add(self, record: RoundRecord) -> None:
+        if not record.contributed:
+            return
+        self.newest = record
+        self._start_again_if_adopted(record)
+        updates = list(self._updates(record))
+        total = sum(update.weight for update in updates) or 1.0
+        if self.weighing.blend is Blend.ROUND:
+            self._in_model = {}
+        for update in updates:
+            self._blend(update, factor=update.scale * update.weight / total)
+        for learner, weight in {update.learner: update.weight for update in updates}.items():
+            before = self.contributors.get(learner)
+            versions = before.versions + 1 if before else 1
+            self.contributors[learner] = Contributor(
+                record.version, versions, record.contributed[learner].examples, weight
+            )
+
+    def shares(self) -> Mapping[str, float]:
+        """Each learner's share of the newest version, from 0 to 1. Learners without a share may be missing."""
+        if self.weighing.blend is Blend.MIXED:
+            return {learner: part * self._unit for learner, part in self._in_model.items()}
+        if self.weighing.blend is Blend.SUMMED:
+            return self.shares_of_run()
+        return _normalised(self._in_model)
+
+    def shares_of_run(self) -> Mapping[str, float]:
+        """Each learner's share of the factors of all updates so far."""
+        return _normalised(self._factor_sums)
+
+    def due_shares(self) -> Mapping[str, float]:
+        """The share that each contributor would have in a round with all of them."""
+        return _normalised({learner: each.weight for learner, each in self.contributors.items()})
+
+    def _start_again_if_adopted(self, record: RoundRecord) -> None:
+        """A federation that adopts the state of another one takes over its model, but not its learners' models."""
+        federation = TaskId.parse(record.tasks[0]).federation if record.tasks else self._federation
+        if federation != self._federation:
+            self._federation = federation
+            self._factor_sums.clear()
+            self._in_model = {}
+
+    def _updates(self, record: RoundRecord) -> Iterator[_Update]:
+        weigh, usual_scale = self.weighing.weigh, self.weighing.scale
+        if usual_scale is None:
+            for learner, report in record.contributed.items():
+                yield _Update(learner, weigh(report), 1.0)
+            return
+        tasks = sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt))
+        counts = Counter(task.learner for task in tasks)
+        for task in tasks:
+            # The report of a learner with several updates has the sum of their batches.
+            report = record.contributed[task.learner]
+            report = replace(report, batches=report.batches // counts[task.learner])
+            scale = record.scales.get(str(task))
+            if scale is None:
+                scale = usual_scale(record.version - 1 - task.base_version)
+            yield _Update(task.learner, weigh(report), scale)
+
+    def _blend(self, update: _Update, factor: float) -> None:
+        self._factor_sums[update.learner] += factor
+        if self.weighing.blend is Blend.MIXED:
+            self._reduce_all(1 - factor)
+            self._in_model[update.learner] = self._in_model.get(update.learner, 0.0) + factor / self._unit
+        else:
+            self._in_model[update.learner] = update.scale * update.weight
+
+    def _reduce_all(self, kept: float) -> None:
+        """Multiply all shares by `kept`. They are only visited when their unit is about to underflow."""
+        self._unit *= kept
+        if self._unit < _SMALLEST_UNIT:
+            self._in_model = {learner: share for learner, share in self.shares().items() if share}
+            self._unit = 1.0
+
+
+def _normalised(parts: Mapping[str, float]) -> dict[str, float]:
+    total = sum(parts.values())
+    return {learner: part / total for learner, part in parts.items()} if total else {}

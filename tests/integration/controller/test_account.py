@@ -1,0 +1,120 @@
+"""The account of who has made the model, compared with models in which each learner has an entry of its own."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+
+import numpy as np
+import pytest
+import safetensors.numpy
+
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from tests.support.controller_rest import get
+from tests.support.in_process import controller, federation, learn
+
+EXAMPLES = (600, 300, 100)
+FIELDS = ("id", "trainExamples", "exampleShare", "weightShare", "lastVersion")
+TWO_OF_THREE = {"selection": {"type": "RoundRobin", "roundRobin": {"learners": 2}}}
+
+
+def site(index, adds=False):
+    """It uploads the model with a 1 in its own entry or, with `adds`, adds that to the model that it has received."""
+
+    class Site(Learner):
+        train_examples, test_examples = EXAMPLES[index], 1
+
+        def initial_weights(self):
+            return {"w": np.zeros(3, np.float32)}
+
+        def train(self, weights, task):
+            own = np.eye(3, dtype=np.float32)[index]
+            return TrainingResult({"w": weights["w"] + own if adds else own}, self.train_examples)
+
+        def evaluate(self, weights):
+            return Evaluation(1, {"sum": float(weights["w"].sum())})
+
+    return Site
+
+
+def asynchronous(**settings):
+    published = {"mixing": "0.6", "staleness": {"type": "Polynomial"}, "maxStaleness": 20}
+    protocol = {"type": "Asynchronous", "asynchronous": published | settings}
+    return {"protocol": protocol, "selection": {"minLearners": 3}}
+
+
+async def run(folder, document, adds=False):
+    """The final status and model."""
+    async with controller(folder, document) as addresses:
+        await asyncio.gather(*(learn(addresses["grpc"], index, site(index, adds), folder) for index in range(3)))
+        status = (await get(addresses, "/v1/federation")).json()
+        model = await get(addresses, f"/v1/models/{status['globalModel']['version']}")
+    assert status["state"] == "Complete"
+    return status, safetensors.numpy.load(model.content)["w"]
+
+
+async def after_restart(folder, document):
+    async with controller(folder, document) as addresses:
+        return (await get(addresses, "/v1/federation")).json()
+
+
+def column(status, field):
+    return [learner.get(field) for learner in status["learners"]]
+
+
+def account(status):
+    return status["trainedOn"], [column(status, field) for field in FIELDS]
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {},
+        {"aggregation": {"weighting": "Participants"}},
+        {"privacy": {"secureAggregation": {}}},
+        {"protocol": {"type": "SemiSynchronous"}},
+        TWO_OF_THREE,
+        TWO_OF_THREE | {"aggregation": {"rule": "FedRec"}},
+    ],
+    ids=["examples", "participants", "masks", "semi-synchronous", "selection", "FedRec"],
+)
+async def test_the_shares_after_rounds_are_those_of_the_model(tmp_path, spec):
+    document = federation(3, 3, **spec)
+    status, model = await run(tmp_path, document)
+    assert column(status, "weightShare") == pytest.approx(model, abs=1e-5)
+    assert column(status, "exampleShare") == [0.6, 0.3, 0.1]
+    assert sorted(column(status, "lastVersion")) == [2 if "selection" in spec else 3, 3, 3]
+    assert status["trainedOn"] == {"examples": 1000, "learners": 3, "members": 3}
+    assert "ExamplesLeftOut" not in [each["reason"] for each in status["warnings"]]
+    assert account(await after_restart(tmp_path, document)) == account(status)
+
+
+@pytest.mark.parametrize("buffer_size", [1, 2])
+async def test_asynchronous_shares_are_those_of_the_model_also_in_an_earlier_state_directory(tmp_path, buffer_size):
+    document = federation(3, 9, **asynchronous(bufferSize=buffer_size))
+    status, model = await run(tmp_path, document, adds=buffer_size > 1)
+    shares = model / model.sum() if buffer_size > 1 else model
+    assert column(status, "weightShare") == pytest.approx(shares, abs=1e-6)
+
+    remixed = federation(3, 9, **asynchronous(bufferSize=buffer_size, mixing="0.1", staleness={"type": "Constant"}))
+    assert account(await after_restart(tmp_path, remixed)) == account(status)
+
+    with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as database:
+        database.executescript("DROP TABLE members; DROP TABLE task_scales")
+    assert column(await after_restart(tmp_path, document), "weightShare") == pytest.approx(shares[shares > 0], abs=1e-6)
+
+
+async def test_a_robust_rule_has_no_shares_of_the_weight(tmp_path):
+    status, _ = await run(tmp_path, federation(3, 1, aggregation={"rule": "Median"}))
+    assert column(status, "weightShare") == [None] * 3
+    assert column(status, "lastVersion") == [1] * 3
+
+
+async def test_secret_participants_have_no_account(tmp_path):
+    spec = {
+        "privacy": {"differentialPrivacy": {"unit": "Learner", "epsilon": "50", "noiseMultiplier": "2"}},
+        "selection": {"type": "Poisson", "poisson": {"probability": "0.9"}},
+        "aggregation": {"weighting": "Participants"},
+    }
+    status, _ = await run(tmp_path, federation(3, 1, **spec))
+    assert "trainedOn" not in status
+    assert [column(status, field) for field in FIELDS[2:]] == [[None] * 3] * 3
