@@ -67,7 +67,7 @@ async def running(folder, members, direct=Stepper, rounds=2, root="root", **spec
         asyncio.TaskGroup() as sessions,
     ):
         tasks = [
-            sessions.create_task(learn(address["grpc"], ordinal, kind, folder / name))
+            sessions.create_task(learn(address["grpc"], ordinal, kind, folder / name, framework=kind.framework))
             for address, name, kinds in ((above, "sites", [Here, direct]), (below, "members", members))
             for ordinal, kind in enumerate(kinds)
         ]
