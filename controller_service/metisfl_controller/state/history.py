@@ -15,7 +15,7 @@ from metisfl.spec.termination import Goal, MetricSource
 from metisfl_controller.rounds.bookkeeping.termination import Observed
 from metisfl_controller.rounds.values.evaluation import EvaluationReport, Mean, Total, private_means
 from metisfl_controller.rounds.values.training_report import TrainingReport
-from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord
+from metisfl_controller.state.records import LearnerEvaluation, MetricRow, RoundRecord, TaskWeight
 
 
 class RoundHistory:
@@ -132,7 +132,7 @@ class RoundHistory:
         ):
             tasks.setdefault(version, []).append(task)
         means = self._training_means(*span)
-        scales = self._scales(rows[0]["version"], rows[-1]["version"])
+        task_weights = self._task_weights(rows[0]["version"], rows[-1]["version"])
         mergers = dict(self._database.execute("SELECT round, learner FROM mergers WHERE round BETWEEN ? AND ?", span))
         return [
             RoundRecord(
@@ -142,18 +142,18 @@ class RoundHistory:
                 tasks=tuple(tasks.get(row["version"], ())),
                 stored_means=means.get(row["number"]),
                 merger=mergers.get(row["number"], ""),
-                scales=scales.get(row["version"], {}),
+                task_weights=task_weights.get(row["version"], {}),
             )
             for row in rows
         ]
 
-    def _scales(self, first: int, last: int) -> dict[int, dict[str, float]]:
-        scales: dict[int, dict[str, float]] = {}
-        for version, task, scale in self._database.execute(
-            "SELECT version, task, scale FROM task_scales WHERE version BETWEEN ? AND ?", (first, last)
+    def _task_weights(self, first: int, last: int) -> dict[int, dict[str, TaskWeight]]:
+        weights: dict[int, dict[str, TaskWeight]] = {}
+        for version, task, weight, scale in self._database.execute(
+            "SELECT version, task, weight, scale FROM task_weights WHERE version BETWEEN ? AND ?", (first, last)
         ):
-            scales.setdefault(version, {})[task] = scale
-        return scales
+            weights.setdefault(version, {})[task] = TaskWeight(weight, scale)
+        return weights
 
     def _training_means(self, first: int, last: int) -> dict[int, dict[str, Mean]]:
         means: dict[int, dict[str, Mean]] = {}
@@ -211,8 +211,8 @@ class RoundHistory:
             "INSERT INTO tasks (id, version) VALUES (?, ?)", [(task, record.version) for task in record.tasks]
         )
         self._database.executemany(
-            "INSERT OR REPLACE INTO task_scales (version, task, scale) VALUES (?, ?, ?)",
-            [(record.version, task, scale) for task, scale in record.scales.items()],
+            "INSERT OR REPLACE INTO task_weights (version, task, weight, scale) VALUES (?, ?, ?, ?)",
+            [(record.version, task, *weight) for task, weight in record.task_weights.items()],
         )
 
     def insert_reports(self, version: int, reports: Mapping[str, EvaluationReport]) -> None:

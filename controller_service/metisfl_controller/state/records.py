@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from metisfl.archive.manifest import model_file
 from metisfl.wire.layout import Layout
@@ -51,6 +52,13 @@ class StoredVersion:
         return model_file(self.version)
 
 
+class TaskWeight(NamedTuple):
+    """The weight and the scale with which an update was added to its version: see `Fold`."""
+
+    weight: float
+    scale: float
+
+
 @dataclass(frozen=True)
 class RoundRecord:
     """A committed round. Times are seconds since the epoch."""
@@ -73,8 +81,8 @@ class RoundRecord:
     """In a record from the history: the training means, if the stored reports are not enough to compute them."""
     merger: str = ""
     """In a swarm: the learner that has merged the updates."""
-    scales: Mapping[str, float] = field(default_factory=dict)
-    """With protocol Asynchronous: the scale of each task's update, by id. Releases before 0.6.0 did not store them."""
+    task_weights: Mapping[str, TaskWeight] = field(default_factory=dict)
+    """With protocol Asynchronous: how each task's result has counted, by id. Releases before 0.6.0 did not store it."""
 
     @property
     def training_means(self) -> Mapping[str, Mean]:

@@ -94,10 +94,11 @@ CREATE TABLE IF NOT EXISTS tasks (
 
 CREATE INDEX IF NOT EXISTS tasks_by_version ON tasks (version);
 
--- With protocol Asynchronous: the factor, from mixing and staleness, with which a task's result has entered its version.
-CREATE TABLE IF NOT EXISTS task_scales (
+-- With protocol Asynchronous: the weight and the scale with which a task's result has entered its version.
+CREATE TABLE IF NOT EXISTS task_weights (
   version INTEGER NOT NULL,
   task    TEXT NOT NULL,
+  weight  REAL NOT NULL,
   scale   REAL NOT NULL,
   PRIMARY KEY (version, task)
 ) WITHOUT ROWID;

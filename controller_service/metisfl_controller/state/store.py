@@ -198,7 +198,7 @@ class Store:
             last = "(SELECT max(version) FROM versions WHERE stored)"
             for table in (
                 "tasks WHERE version",
-                "task_scales WHERE version",
+                "task_weights WHERE version",
                 "participants WHERE round",
                 "training_means WHERE round",
                 "mergers WHERE round",

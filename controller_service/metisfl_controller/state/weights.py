@@ -1,9 +1,9 @@
 """Attributes the newest model version to the learners whose updates have made it. Pure.
 
-The update of learner k enters its version with the factor c_k = s_k · p_k / Σ p, where p_k is its weight by
-`spec.aggregation.weighting`, the sum is over the version's updates, and s_k is the scale of a stale update. `Blend`
-says how these factors become shares of the model. Clipping, FedNova's normalisation and a server optimiser change the
-length of updates, and are not part of their weights.
+The update of learner k enters its version with the factor c_k = s_k · p_k / Σ p, where p_k is its weight, the
+sum is over the version's updates, and s_k is the scale that protocol Asynchronous gives it. `Blend` says how these
+factors become shares of the model. Clipping, FedNova's normalisation and a server optimiser change the length of
+updates, and are not part of their weights.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from metisfl_controller.aggregation.optimizers.choice import step_of
 from metisfl_controller.rounds.policies.parameters import Buffering
 from metisfl_controller.rounds.policies.weighting import WEIGHTINGS, Weigh, training_examples
 from metisfl_controller.rounds.values.tasks import TaskId
-from metisfl_controller.state.records import RoundRecord
+from metisfl_controller.state.records import RoundRecord, TaskWeight
 
 _SMALLEST_UNIT = 1e-100
 
@@ -53,7 +53,11 @@ class Weighing:
     """False if the values of the updates decide how much each counts, as with a robust rule or a user's own."""
 
     scale: Callable[[int], float] | None = None
-    """The scale of an update by its staleness, for rounds of releases that did not store it. None without staleness."""
+    """The scale of an update by its staleness, for rounds of releases that did not store it. None with rounds."""
+
+    @property
+    def is_asynchronous(self) -> bool:
+        return self.scale is not None
 
     @classmethod
     def of(cls, spec: FederationSpec) -> Weighing:
@@ -84,11 +88,14 @@ class Contributor(NamedTuple):
     """The number of examples behind its latest update."""
 
     weight: float
-    """The weight p_k of its latest update."""
+    """The weight of its latest update by `spec.aggregation.weighting`."""
 
 
 class _Update(NamedTuple):
     learner: str
+    due_weight: float
+    """Its weight by `spec.aggregation.weighting`."""
+
     weight: float
     scale: float
 
@@ -118,7 +125,7 @@ class ModelWeights:
             self._in_model = {}
         for update in updates:
             self._blend(update, factor=update.scale * update.weight / total)
-        for learner, weight in {update.learner: update.weight for update in updates}.items():
+        for learner, weight in {update.learner: update.due_weight for update in updates}.items():
             before = self.contributors.get(learner)
             versions = before.versions + 1 if before else 1
             self.contributors[learner] = Contributor(
@@ -153,7 +160,8 @@ class ModelWeights:
         weigh, usual_scale = self.weighing.weigh, self.weighing.scale
         if usual_scale is None:
             for learner, report in record.contributed.items():
-                yield _Update(learner, weigh(report), 1.0)
+                weight = weigh(report)
+                yield _Update(learner, weight, weight, 1.0)
             return
         tasks = sorted(map(TaskId.parse, record.tasks), key=lambda task: (task.base_version, task.attempt))
         counts = Counter(task.learner for task in tasks)
@@ -161,10 +169,10 @@ class ModelWeights:
             # The report of a learner with several updates has the sum of their batches.
             report = record.contributed[task.learner]
             report = replace(report, batches=report.batches // counts[task.learner])
-            scale = record.scales.get(str(task))
-            if scale is None:
-                scale = usual_scale(record.version - 1 - task.base_version)
-            yield _Update(task.learner, weigh(report), scale)
+            counted = record.task_weights.get(str(task))
+            if counted is None:
+                counted = TaskWeight(weigh(report), usual_scale(record.version - 1 - task.base_version))
+            yield _Update(task.learner, weigh(report), *counted)
 
     def _blend(self, update: _Update, factor: float) -> None:
         self._factor_sums[update.learner] += factor

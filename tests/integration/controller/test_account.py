@@ -99,7 +99,7 @@ async def test_asynchronous_shares_are_those_of_the_model_also_in_an_earlier_sta
     assert account(await after_restart(tmp_path, remixed)) == account(status)
 
     with closing(sqlite3.connect(tmp_path / "state" / "history.sqlite")) as database:
-        database.executescript("DROP TABLE members; DROP TABLE task_scales")
+        database.executescript("DROP TABLE members; DROP TABLE task_weights")
     assert column(await after_restart(tmp_path, document), "weightShare") == pytest.approx(shares[shares > 0], abs=1e-6)
 
 

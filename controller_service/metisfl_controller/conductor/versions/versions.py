@@ -31,7 +31,7 @@ from metisfl_controller.rounds.values.tasks import TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.given_model import read_given_model
-from metisfl_controller.state.records import RoundRecord, StateError
+from metisfl_controller.state.records import RoundRecord, StateError, TaskWeight
 from metisfl_controller.transfers.admission import Use
 from metisfl_controller.transfers.downloads import GlobalModel
 from metisfl_controller.transfers.uploads import Upload, Uploads
@@ -60,8 +60,8 @@ class Versions:
     _rule: Rule | None = None
     _order: FoldOrder | None = None
     _round: int = 0
-    _scales: dict[str, float] = field(default_factory=dict)
-    """Those of the round's updates, by task, if the protocol has any."""
+    _task_weights: dict[str, TaskWeight] = field(default_factory=dict)
+    """Those of the round's updates, if they do not follow from the learners' reports."""
     _federation_started_at: float = 0.0
     _bytes_at_begin: tuple[int, int] = (0, 0)
 
@@ -171,7 +171,7 @@ class Versions:
         assert self._rule is not None
         self.abandon()
         self._round, self._federation_started_at = number, started_at
-        self._scales = {}
+        self._task_weights = {}
         self._bytes_at_begin = (self.metrics.bytes_sent, self.metrics.bytes_received)
         self.log.info("round begins", extra={"round": number})
         async with self._turn:
@@ -183,8 +183,8 @@ class Versions:
         """Pass an upload to the rule and free its slot. It may have to wait for other uploads."""
         assert self._order is not None
         self._order.arrived(fold)
-        if self.committed.weights.weighing.scale is not None:
-            self._scales[str(fold.task)] = fold.scale
+        if self.committed.weights.weighing.is_asynchronous:
+            self._task_weights[str(fold.task)] = TaskWeight(fold.weight, fold.scale)
         folds = []
         async with self._turn:
             while following := self._order.next():
@@ -305,7 +305,7 @@ class Versions:
             lost=command.lost,
             tasks=tuple(map(str, command.tasks)),
             merger=command.merger,
-            scales=self._scales,
+            task_weights=self._task_weights,
         )
         if command.secret:
             record = replace(record, contributed={}, tasks=(), bytes_received=0, bytes_sent=0)
