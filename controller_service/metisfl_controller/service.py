@@ -211,6 +211,7 @@ async def create_conductor(
         clock=clock,
         plan=plan,
         code_sha256=settings.code_sha256,
+        code_folders=settings.code_folders,
         log=log,
         open_given_model=_given_model(federation, settings, memory.directory, log),
         requested=RequestedRound.stored(request, clock()) if request else None,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -52,6 +53,7 @@ class Settings:
     continue_before: float | None = None
     source_sha256: str = ""
     code_sha256: str = ""
+    code_folders: tuple[Path, ...] = ()
     partition_plan: Path | None = None
     federation_uid: str | None = None
     endpoint_file: Path | None = None
@@ -82,6 +84,7 @@ class Settings:
             continue_before=reader.parsed(Variable.CONTINUE_BEFORE, None, float, "seconds since the epoch"),
             source_sha256=reader.text(Variable.SOURCE_SHA256),
             code_sha256=reader.text(Variable.CODE_SHA256),
+            code_folders=tuple(Path(each) for each in reader.text(Variable.CODE_FOLDERS).split(os.pathsep) if each),
             partition_plan=reader.path(Variable.PARTITION_PLAN),
             federation_uid=reader.text(Variable.FEDERATION_UID) or None,
             endpoint_file=reader.path(Variable.ENDPOINT_FILE),

@@ -124,9 +124,14 @@ class ControllerVariable(Variable):
     SOURCE_SHA256 = "METISFL_SOURCE_SHA256", "digest of the code that all learners run, for the history and the lineage"
     CODE_SHA256 = (
         "METISFL_CODE_SHA256",
-        "[digest](../operations/sites.md#which-code-ran) that `spec.learner.sameCode` requires; `metisfl run` "
-        "sets this",
+        "[digest](../operations/sites.md#which-code-ran) of the coordinator's code, with which that of the learners "
+        "is compared; `metisfl run` sets this",
         "that of the first learner that joins",
+    )
+    CODE_FOLDERS = (
+        "METISFL_CODE_FOLDERS",
+        "folders with the coordinator's code, separated by colons. Learners that join with the present content cause "
+        "no warning, even if it was edited during the run; `metisfl run` sets this",
     )
     CHECKPOINTS = (
         "METISFL_CHECKPOINTS",

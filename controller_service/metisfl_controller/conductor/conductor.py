@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -99,10 +99,11 @@ class Conductor:
         requested: RequestedRound | None = None,
         plan: Plan | None = None,
         code_sha256: str = "",
+        code_folders: Sequence[Path] = (),
     ) -> None:
         """`open_given_model`: opens the initial model, if it does not come from a learner. Raises GivenModelError.
         `requested`: the round that an aggregator requested from an earlier controller. `plan`: replaces that of the
-        configuration. `code_sha256`: see `CodeCheck.expected`."""
+        configuration. `code_sha256` and `code_folders`: see `CodeCheck`."""
         federation = configuration.federation
         self.federation = federation
         """The federation in effect. Changes take effect in the next round."""
@@ -126,7 +127,9 @@ class Conductor:
         self.monitor = Monitor(federation.spec, registry, committed)
         self.privacy = PrivacyAccount(federation.spec, committed, metrics, self._background)
         self.handover = Handover(lambda: self.configuration.federation.spec, registry, committed)
-        self.code_check = CodeCheck(lambda: self.configuration.federation.spec, committed, code_sha256)
+        self.code_check = CodeCheck(
+            lambda: self.configuration.federation.spec, committed, registry, code_sha256, code_folders
+        )
         self.connections = Connections(
             registry,
             self.committed,

@@ -4,13 +4,8 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
-
-from metisfl.code_digest import SHOWN_DIGITS
-from metisfl.text import listed
-
-_MAX_NAMES = 5
 
 
 class LearnerCode(NamedTuple):
@@ -53,14 +48,14 @@ class CodeRecord:
         self._entries[entry.learner] = [*([] if replace else self.of(entry.learner)), entry]
         self.changed = True
 
-    def differences(self) -> str:
-        """Who has which code now, the rarest first; empty if all have the same."""
-        if len(self._users) < 2:
-            return ""
-        groups = sorted(self._users.items(), key=lambda item: (len(item[1]), min(item[1])))
-        return "; ".join(
-            f"{sha256[:SHOWN_DIGITS]} at {listed(sorted(learners), _MAX_NAMES)}" for sha256, learners in groups
-        )
+    @property
+    def digests(self) -> Collection[str]:
+        """The different digests in the learners' latest entries."""
+        return self._users.keys()
+
+    def latest_of_all(self) -> dict[str, str]:
+        """Each learner's digest, by its id."""
+        return {learner: entries[-1].sha256 for learner, entries in self._entries.items()}
 
 
 def read_learner_code(database: sqlite3.Connection) -> list[LearnerCode]:

@@ -173,6 +173,10 @@ class Registry:
         """Learners with a lease."""
         return list(self._by_lease.values())
 
+    def is_present(self, name: str) -> bool:
+        """Whether the learner with this id has a lease."""
+        return name in self.learners and bool(self.learners[name].lease)
+
     def has_others_than(self, name: str) -> bool:
         """Whether another learner has a lease."""
         return any(learner.id != name for learner in self._by_lease.values())

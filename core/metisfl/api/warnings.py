@@ -102,7 +102,8 @@ class WarningReason(StrEnum):
     CODE_CHANGED = "CodeChanged"
     """The code in learner.sourceRef was replaced after some rounds, or a learner has rejoined with different code."""
     CODE_DIFFERS = "CodeDiffers"
-    """Learners have joined with different code. Set learner.sameCode to refuse such learners."""
+    """Learners have joined with other code than the coordinator or other learners. Set learner.sameCode to refuse
+    such learners."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
     """Sites have asked for the final model with `metisfl join --output`, and have not stored it."""
     INACTIVE_TIME_COUNTED = "InactiveTimeCounted"

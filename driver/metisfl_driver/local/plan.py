@@ -3,6 +3,7 @@ names of the user's files."""
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Mapping, Sequence
@@ -103,9 +104,9 @@ def controller_launch(
         settings[ControllerVariable.TLS_DIR] = str(folder.certificates.controller)
     if federation.spec.controller.threads is not None:
         settings[ControllerVariable.THREADS] = str(federation.spec.controller.threads)
-    if federation.spec.learner.same_code:
-        code = code_of(federation.spec.learner.entrypoint, host.import_paths)
-        settings[ControllerVariable.CODE_SHA256] = code.sha256
+    if sha256 := code_of(federation.spec.learner.entrypoint, host.import_paths).sha256:
+        settings[ControllerVariable.CODE_SHA256] = sha256
+        settings[ControllerVariable.CODE_FOLDERS] = os.pathsep.join(str(each.absolute()) for each in host.import_paths)
     if entrypoints := federation.spec.controller_entrypoints:
         path = python_path(host.import_paths, host.environment.get("PYTHONPATH"), entrypoints[0])
         return Launch(name, _module("metisfl_controller"), _base(host) | settings | {"PYTHONPATH": path})

@@ -78,6 +78,7 @@ def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> 
     digests = {f"{site}-0": study.ledger(site, "code")[0]["sha256"] for site in "ab"}
     for learner, digest in digests.items():
         assert f"{digest[:10]} at {learner}" in study.warnings()["CodeDiffers"]
+    assert "the coordinator" in study.warnings()["CodeDiffers"]
     (lineage,) = (study.root / "models").glob("*/lineage.json")
     assert {each["learner"]: each["sha256"] for each in json.loads(lineage.read_text())["learnerCode"]} == digests
     assert not list((study.root / "a" / "results").iterdir())

@@ -3,24 +3,36 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from pathlib import Path
 
 from metisfl.api.warnings import WarningReason
-from metisfl.code_digest import SHOWN_DIGITS
+from metisfl.code_digest import SHOWN_DIGITS, code_of
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
+from metisfl.text import listed
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.learner_code import LearnerCode
+from metisfl_controller.state.registry import Registry
+
+_COORDINATOR = "the coordinator"
+_MAX_NAMES = 5
 
 
 @dataclass(eq=False)
 class CodeCheck:
-    """`spec`: returns the latest one. `expected`: the digest of the coordinator's own copy; empty if it is unknown."""
+    """`spec`: returns the latest one. `expected`: the digest of the coordinator's own copy at the start; empty if
+    it is unknown. `folders`: where that copy is, if the controller can read it."""
 
     spec: Callable[[], FederationSpec]
     committed: CommittedState
+    registry: Registry
     expected: str = ""
+    folders: Sequence[Path] = ()
+    _edited: str = field(default="", init=False)
+    """The digest of the coordinator's copy when it was last read. New code can be offered without a restart."""
 
     def refusal(self, request: pb.JoinRequest) -> str | None:
         """Why this learner may not join; None if it may."""
@@ -51,10 +63,18 @@ class CodeCheck:
         return self.expected or next((entry.sha256 for entry in record if entry.learner != learner), "")
 
     def joined(self, learner: str, request: pb.JoinRequest) -> None:
-        """Record the learner's code, and warn if it differs from that of others, or from its earlier code."""
-        record, warnings, latest = self.committed.code, self.committed.warnings, self.committed.latest
-        if request.code_sha256 in ("", record.latest(learner)):
+        """Record the learner's code, and warn if it differs from the coordinator's, from that of other learners, or
+        from its earlier code."""
+        if not request.code_sha256:
             return
+        before = self.committed.code.latest(learner)
+        if request.code_sha256 != before:
+            self._record(learner, request)
+        if not request.only_to_leave:
+            self._compare(request.code_sha256, before)
+
+    def _record(self, learner: str, request: pb.JoinRequest) -> None:
+        record, warnings, latest = self.committed.code, self.committed.warnings, self.committed.latest
         first_round = 1 if latest is None else latest.version + 1
         record.add(LearnerCode(learner, first_round, request.code_sha256), replace=latest is None)
         # An edit of learner.sourceRef has one warning for all pods.
@@ -64,11 +84,43 @@ class CodeCheck:
             warnings.add(
                 WarningReason.CODE_CHANGED, f"its code has changed during the run: {editions}", learner=learner
             )
-        if differences := record.differences():
-            warnings.add(WarningReason.CODE_DIFFERS, f"the learners do not run the same code: {differences}")
-        else:
-            # If other code has trained, CodeChanged says so.
+
+    def _compare(self, sha256: str, before: str) -> None:
+        """A learner has joined with the code `sha256`. `before`: its last code; empty if it has had none."""
+        record, warnings = self.committed.code, self.committed.warnings
+        own = self._coordinators(sha256)
+        digests = {*record.digests, own or sha256}
+        if len(digests) == 1:
             warnings.withdraw(WarningReason.CODE_DIFFERS, "")
+            return
+        # An absent site may be about to approve the new code, and is compared when it returns. Without the
+        # coordinator's code, absent sites are all that a new learner can be compared with.
+        counts_absent = not own and not before
+        users: defaultdict[str, set[str]] = defaultdict(set)
+        for name, digest in record.latest_of_all().items():
+            if counts_absent or self.registry.is_present(name):
+                users[digest].add(name)
+        if own:
+            users[own].add(_COORDINATOR)
+        if len(users) > 1:
+            advice = "unless that is intended, let all sites join with the same files"
+            warnings.add(WarningReason.CODE_DIFFERS, f"the code differs: {_described(users)}; {advice}")
+        elif digests == {sha256, before}:
+            # Only absent sites still have the code that this learner has replaced. If it trained, CodeChanged says so.
+            warnings.withdraw(WarningReason.CODE_DIFFERS, "")
+
+    def _coordinators(self, sha256: str) -> str:
+        """Return the digest of the coordinator's code with which a learner's `sha256` is compared, or an empty text if
+        it is unknown. An edit of the coordinator's files counts as soon as a learner joins with it."""
+        if self.folders and sha256 not in (self.expected, self._edited):
+            self._edited = code_of(self.spec().learner.entrypoint, self.folders).sha256
+        return self._edited if sha256 == self._edited else self.expected
 
     def _is_external(self, name: str) -> bool:
         return any(group.external and group.name == name for group in self.spec().learner_groups)
+
+
+def _described(users: Mapping[str, Set[str]]) -> str:
+    """Return who has which digest, the rarest first."""
+    digests = sorted(users, key=lambda digest: (len(users[digest]), min(users[digest])))
+    return "; ".join(f"{digest[:SHOWN_DIGITS]} at {listed(sorted(users[digest]), _MAX_NAMES)}" for digest in digests)

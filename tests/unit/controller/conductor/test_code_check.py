@@ -1,0 +1,103 @@
+"""The code of learners is compared with the coordinator's and with each other's."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from metisfl.code_digest import code_of
+from metisfl.federation.partitions import PartitionPlan
+from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.spec import parse_federation
+from metisfl_controller.conductor.learners.code_check import CodeCheck
+from metisfl_controller.state.learner_code import CodeRecord
+from metisfl_controller.state.registry import Registry
+from metisfl_controller.state.warnings import WarningList
+
+OLD = "a" * 64
+NEW = "b" * 64
+
+
+class Study:
+    """Three external sites train a model that already has a version."""
+
+    def __init__(self, expected, folders=()):
+        groups = [{"name": name, "external": True, "maxLearners": 1} for name in "abc"]
+        head = {"apiVersion": "metisfl.dev/v1alpha1", "kind": "Federation", "metadata": {"name": "test"}}
+        spec = {"learner": {"entrypoint": "learner:Mine"}, "learnerGroups": groups}
+        self.spec = parse_federation(head | {"spec": spec}).spec
+        self.committed = Mock(warnings=WarningList(Mock()), code=CodeRecord(), latest=Mock(version=1))
+        self.restart(expected, folders)
+
+    def restart(self, expected, folders=()):
+        self.registry = Registry.of(self.spec, PartitionPlan.of(self.spec), lease_seconds=20)
+        self.check = CodeCheck(lambda: self.spec, self.committed, self.registry, expected, folders)
+
+    def join(self, sites, sha256):
+        for site in sites:
+            learner = self.registry.join(site, 0, "", 0)
+            self.check.joined(learner.id, pb.JoinRequest(group=site, code_sha256=sha256))
+
+    def leave(self, sites):
+        for site in sites:
+            self.registry.end(self.registry.learners[f"{site}-0"])
+
+    @property
+    def difference(self):
+        warning = self.committed.warnings.get("CodeDiffers", "")
+        return warning and warning.message
+
+
+def test_old_code_at_all_sites_is_reported():
+    study = Study(NEW)
+    study.join("ab", OLD)
+    assert "bbbbbbbbbb at the coordinator; aaaaaaaaaa at a-0" in study.difference
+
+
+def test_sites_that_keep_their_code_after_a_correction_are_reported_until_they_replace_it():
+    study = Study(OLD)
+    study.join("ab", OLD)
+    assert study.difference is None
+    study.restart(NEW)
+    study.join("ab", OLD)
+    assert "the coordinator" in study.difference
+    study.join("a", NEW)
+    assert "aaaaaaaaaa at b-0" in study.difference
+    study.join("b", NEW)
+    assert study.difference is None
+
+
+@pytest.mark.parametrize("knows_code", [True, False])
+def test_a_site_that_has_yet_to_approve_new_code_is_compared_when_it_returns(knows_code):
+    study = Study(OLD if knows_code else "")
+    study.join("ab", OLD)
+    study.restart(NEW if knows_code else "")
+    study.join("aa", NEW)
+    assert study.difference is None
+    study.join("b", OLD)
+    assert "aaaaaaaaaa at b-0" in study.difference
+
+
+@pytest.mark.parametrize("expected", [NEW, ""])
+def test_other_code_at_a_site_that_has_left_remains_reported(expected):
+    study = Study(expected)
+    study.join("a", OLD)
+    study.leave("a")
+    study.join("bcb", NEW)
+    assert "aaaaaaaaaa at a-0" in study.difference
+
+
+def test_code_that_the_coordinator_offers_without_a_restart_is_its_own(tmp_path):
+    def write(text):
+        (tmp_path / "learner.py").write_text(text)
+        return code_of("learner:Mine", [tmp_path]).sha256
+
+    first = write("STEP = -1")
+    study = Study(first, [tmp_path])
+    corrected = write("STEP = 1")
+    study.join("ab", first)
+    assert study.difference is None
+    study.leave("ab")
+    study.join("a", corrected)
+    assert study.difference is None
+    study.join("b", first)
+    assert "b-0" in study.difference
