@@ -31,7 +31,7 @@ from metisfl.spec.privacy import DifferentialPrivacySpec
 from metisfl.spec.studies import read_analyses
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.sources import UNNAMED
-from metisfl_learner.connection.certificates import explain_tls_error
+from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.retry import REFUSALS, Retries
 from metisfl_learner.exits import ExitCode, FatalError
@@ -163,9 +163,13 @@ async def ask(settings: Settings) -> pb.JoinResponse:
                 return terms
             except grpc.aio.AioRpcError as error:
                 words = error.details() or ""
-                if error.code() in REFUSALS or (reason := explain_tls_error(words)):
-                    text = words if error.code() in REFUSALS else f"{reason} ({words})"
-                    raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {text}") from error
+                if error.code() in REFUSALS:
+                    raise FatalError(ExitCode.REFUSED, f"the controller refused this aggregator: {words}") from error
+                if (reason := explain_tls_error(words)) is not None:
+                    if not client.has_enrolled:
+                        message = f"not connected to {client.address}: {reason} ({words})"
+                        raise FatalError(ExitCode.REFUSED, message) from error
+                    words = f"{OTHER_SERVER}: {words}"
                 if (delay := retries.delay()) is None:
                     message = f"the controller could not be reached for {retries.silent_seconds:.0f} s: {words}"
                     raise FatalError(ExitCode.UNREACHABLE, message) from error

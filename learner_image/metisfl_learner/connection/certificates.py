@@ -42,6 +42,9 @@ from metisfl_learner.exits import ExitCode, FatalError
 _IDENTITY_FILE = "learner.pem"
 _NEXT_KEY_FILE = "next.key"
 
+OTHER_SERVER = "another server answers at the controller's address, and is sent nothing"
+"""Describes an error of TLS after the learner has enrolled."""
+
 Enroll = Callable[[pb.EnrollRequest], Awaitable[pb.EnrollResponse]]
 
 
@@ -124,7 +127,10 @@ class CertificateStore:
             )
         for file in (_IDENTITY_FILE, _NEXT_KEY_FILE):
             remove_left_overs(self._folder / file)
-        self.certified = self._load()
+        stored = self._load()
+        self.has_enrolled = stored is not None
+        """Whether this federation's controller has ever issued a certificate to this learner."""
+        self.certified = stored if stored is not None and self._flaw(stored.pair) is None else None
 
     @property
     def seconds_to_renewal(self) -> float:
@@ -177,6 +183,7 @@ class CertificateStore:
             raise FatalError(ExitCode.REFUSED, f"the certificate that the controller issued cannot be used: {reason}")
         await asyncio.to_thread(self._write, pair)
         self.certified = certified
+        self.has_enrolled = True
 
     def _write(self, pair: KeyPair) -> None:
         write_private(self._folder / _IDENTITY_FILE, pair.key + pair.certificate)
@@ -207,7 +214,7 @@ class CertificateStore:
             self._group,
             found.identity.ordinal if self._ordinal is None else self._ordinal,
         )
-        return found if found.identity == wanted and self._flaw(found.pair) is None else None
+        return found if found.identity == wanted else None
 
     def _pending_key(self) -> EllipticCurvePrivateKey:
         """The key of the pending enrolment, which may have started before a restart. Raises FatalError."""

@@ -143,6 +143,12 @@ class ControllerClient:
         certified = self._certificates.certified if self._certificates else None
         return certified.identity if certified else None
 
+    @property
+    def has_enrolled(self) -> bool:
+        """Whether this learner has reached its controller before, also in an earlier process. Its address and
+        certificates are then known to be right, so a server with another certificate only has the address for now."""
+        return self._certificates is not None and self._certificates.has_enrolled
+
     async def certify(self) -> None:
         """Make sure that there is a certificate that the controller should accept, and enrol if necessary. Also raises
         FatalError."""

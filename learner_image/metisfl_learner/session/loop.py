@@ -17,7 +17,7 @@ from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.capabilities import Need, refusal
 from metisfl.wire.rpc import AGGREGATOR, MAX_SILENCE_SECONDS
-from metisfl_learner.connection.certificates import explain_tls_error
+from metisfl_learner.connection.certificates import OTHER_SERVER, explain_tls_error
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError, TaskStream
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.retry import REFUSALS, Retries
@@ -360,7 +360,9 @@ class Session:
         if code in REFUSALS:
             raise FatalError(ExitCode.REFUSED, f"the controller refused this learner: {words}")
         if (reason := explain_tls_error(words)) is not None:
-            raise FatalError(ExitCode.REFUSED, f"not connected to {self._client.address}: {reason} ({words})")
+            if not self._client.has_enrolled:
+                raise FatalError(ExitCode.REFUSED, f"not connected to {self._client.address}: {reason} ({words})")
+            words = f"{OTHER_SERVER}: {words}"
         if code == grpc.StatusCode.UNAUTHENTICATED:
             if self._served:
                 # The controller was restarted, and responds. This does not apply to one that issues leases which it

@@ -19,7 +19,7 @@ from metisfl import logs
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_driver.local.folder.certificates import CertificateFolder
-from metisfl_learner.connection.certificates import CertificateStore
+from metisfl_learner.connection.certificates import OTHER_SERVER, CertificateStore
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import LearnerContext, PartitionPlace
@@ -148,6 +148,32 @@ async def test_a_controller_of_another_authority_is_told_from_ours(
             with pytest.raises(FatalError, match="no valid certificate of this federation") as caught:
                 await session
         assert caught.value.code is ExitCode.REFUSED
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+async def test_a_learner_waits_while_another_study_has_its_controllers_port(
+    served: Callable[..., Any],
+    certificates: CertificateFolder,
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    is_restarted: bool,
+) -> None:
+    given, state = certificates.learners("a"), tmp_path / "learner"
+    theirs = CertificateFolder(tmp_path / "theirs")
+    theirs.prepare(UID, ["a"], datetime.now(UTC))
+    async with AsyncExitStack() as stack:
+        async with served(settings=settings(certificates), **spec(1, "0.2", 1000)) as table:
+            session = await stack.enter_async_context(learning(table.grpc, given, state))
+            await table.until_status(connected)
+        if is_restarted:
+            await stack.aclose()
+            session = await stack.enter_async_context(learning(table.grpc, given, state))
+        async with served(settings=settings(theirs, METISFL_GRPC_ADDRESS=table.grpc), **spec(1, "0.2", 1000)) as other:
+            await other.until_status(lambda _: OTHER_SERVER in caplog.text or session.done())
+        assert not session.done()
+        again = settings(certificates, METISFL_GRPC_ADDRESS=table.grpc)
+        async with served(settings=again, **spec(1, "0.2", 1000)) as table:
+            await table.until_status(connected)
 
 
 async def test_a_controller_in_clear_text_is_noticed(

@@ -129,7 +129,7 @@ class Service:
     def _note_silence(self, study: Study, now: datetime) -> None:
         subject = f"the controller of {study.key}"
         if study.state(now) is State.UNREACHABLE:
-            self._problems.note(subject, "it does not answer", _SILENT_SECONDS)
+            self._problems.note(subject, "it does not answer, or another server has its address", _SILENT_SECONDS)
         else:
             self._problems.clear(subject)
 
