@@ -59,6 +59,7 @@ def _in_folder(command: Callable[..., None]) -> Callable[..., None]:
     return with_folder
 
 
+_DATE = click.DateTime(["%Y-%m-%d"])
 _html_option = click.option(
     "--html", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False), help="Write a printable page instead."
 )
@@ -383,14 +384,20 @@ def _follow_code(folder: SiteFolder, study: Study, by: str, *, revokes: bool) ->
 
 
 @site.command(short_help="Account for all studies.")
+@click.option("--from", "first", metavar="YYYY-MM-DD", type=_DATE, help="First day to account for, in UTC.")
+@click.option("--until", "last", metavar="YYYY-MM-DD", type=_DATE, help="Last day to account for, in UTC.")
 @_html_option
 @_in_folder
-def report(folder: SiteFolder, html: Path | None) -> None:
+def report(folder: SiteFolder, first: datetime | None, last: datetime | None, html: Path | None) -> None:
     """Show who has decided what, what has left the site, and what remains of each limit."""
     from metisfl_site.offers.accounts import Account
+    from metisfl_site.offers.period import Period
     from metisfl_site.offers.text.pages import report_page
 
-    account = Account.of(folder, folder.settings())
+    if first is not None and last is not None and first > last:
+        raise click.UsageError(f"--from {first:%Y-%m-%d} is after --until {last:%Y-%m-%d}")
+    period = Period(first.date() if first else None, last.date() if last else None)
+    account = Account.of(folder, folder.settings(), period)
     if html is None:
         _print(account.lines())
     else:

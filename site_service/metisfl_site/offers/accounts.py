@@ -14,40 +14,34 @@ from pathlib import Path
 from metisfl.display.formatting import size
 from metisfl.host.files import regular_file
 from metisfl.sites import ledger
+from metisfl.sites.messages import NOT_SENT, Message
 from metisfl.text import plural
 from metisfl_site.offers import OfferError, limits
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.format.offer import SHORT_DIGEST, Offer
 from metisfl_site.offers.journal import Entry, Event
+from metisfl_site.offers.period import ALL_TIME, Period
 from metisfl_site.offers.settings import Site
 from metisfl_site.offers.studies import State, Study, labels
 
 NOT_KEPT = "not recorded"
 NOT_KNOWN = "not known, because the study's ledger is missing or damaged"
 
-_SENT = {
-    "update": "model update",
-    "model": "whole model",
-    "frozen": "fixed part of a model",
-    "evaluation": "report on a model's quality",
-    "withheld": "report on a test, without any measure of quality",
-    "statistics": "answer with statistics of columns",
-    "sums": "answer to a query of an analysis",
-    "ready": "report of the number of rows",
+_INITIAL = "initial"
+_MERGED = "merged"
+_WITHHELD = "withheld"
+_SENT: dict[str, str] = {
+    Message.UPDATE: "model update",
+    Message.MODEL: "trained model",
+    _INITIAL: "initial model, not trained in this study",
+    _MERGED: "encrypted mean of several sites' updates",
+    Message.FROZEN: "fixed part of a model",
+    Message.EVALUATION: "report on a model's quality",
+    _WITHHELD: "report on a test, without any measure of quality",
+    Message.STATISTICS: "answer with statistics of columns",
+    Message.SUMS: "answer to a query of an analysis",
+    Message.READY: "report of the number of rows, and of the names of classes and columns",
 }
-_NOT_SENT = {
-    "terms",
-    "training",
-    "evaluating",
-    "merging",
-    "charge",
-    "usage",
-    "question",
-    "analysis",
-    "published",
-    "similarRows",
-}
-"""Entries of any other kind are messages, so that a kind of a later release is counted."""
 
 
 @dataclass(frozen=True)
@@ -76,23 +70,32 @@ class Account:
     limits: dict[str, list[limits.Limit]]
     problems: list[str]
     weakened: list[Entry]
+    period: Period = ALL_TIME
 
     @classmethod
-    def of(cls, folder: SiteFolder, site: Site) -> Account:
-        """Raises OfferError if the journal is damaged, and OSError."""
+    def of(cls, folder: SiteFolder, site: Site, period: Period = ALL_TIME) -> Account:
+        """The studies that were active in the period, with their decisions up to its end and what they sent during it.
+        Raises OfferError if the journal is damaged, and OSError."""
         studies, problems = folder.studies()
         folder.record(*(study.key for study in studies))
-        entries, approved, now, served = folder.entries(), folder.approved(), datetime.now(UTC), folder.is_served()
-        accounts, named = [], labels(studies)
+        entries = [entry for entry in folder.entries() if not period.ends_before(entry.at)]
+        approved = [offer for offer in folder.approved() if not period.ends_before(offer.issued)]
+        now = datetime.now(UTC)
+        served = folder.is_served()
+        named = labels(studies)
+        accounts = []
         for study in sorted(studies, key=lambda each: each.offer.issued):
             own = [entry for entry in entries if entry.study == study.id]
             try:
-                sent = sent_phrases(_ledger(folder.workplace(study.key), study))
+                sent = sent_phrases(_during(period, _ledger(folder.workplace(study.key), study)))
             except (OSError, ledger.LedgerError) as error:
                 sent = [NOT_KNOWN]
                 problems.append(f"the ledger of {named[study.key]} cannot be read: {error}")
+            if period.is_limited and not sent and not any(period.includes(entry.at) for entry in own):
+                continue
             offers = [offer for offer in approved if offer.study_id == study.id]
             accounts.append(StudyAccount(study, named[study.key], study.state(now, served=served), own, offers, sent))
+        entries = [entry for entry in entries if period.includes(entry.at)]
         lost = (entry for entry in entries if entry.study and entry.study not in {study.id for study in studies})
         problems += [f"a study whose offer is no longer stored: {decision_line(entry)}" for entry in lost]
         for place in sorted(folder.root.glob(f"studies/*/state/{ledger.FILE}")):
@@ -104,10 +107,21 @@ class Account:
                 left[dataset] = limits.of_dataset(folder, site, dataset)
             except OfferError as error:
                 problems.append(f"the limits of {dataset} are not known: {error}")
-        return cls(site, now, accounts, left, problems, [each for each in entries if each.kind is Event.WEAKENED])
+        weakened = [each for each in entries if each.kind is Event.WEAKENED]
+        return cls(site, now, accounts, left, problems, weakened, period)
+
+    @property
+    def coverage(self) -> str:
+        """Says which parts of the account a limited period applies to."""
+        return (
+            f"This covers the studies that were active {self.period} (UTC), and what they sent in that time. Their "
+            "earlier decisions are listed too. States and limits are those of today."
+        )
 
     def lines(self) -> Iterator[str]:
         """Every line must pass through `summary.escaped`."""
+        if self.period.is_limited:
+            yield self.coverage
         for each in self.studies:
             offer = each.study.offer
             yield f"{each.label}: {each.state}, on data set {offer.terms.dataset}"
@@ -154,7 +168,8 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
         count = entry.get("bytes", 0)
         if not (isinstance(entry.get("kind"), str) and isinstance(count, int) and 0 <= count <= sys.maxsize):
             raise ledger.LedgerError("an entry has no valid kind or size")
-        if entry["kind"] not in _NOT_SENT:
+        # Any other kind counts as a message, so that a kind of a later release is not left out.
+        if entry["kind"] not in NOT_SENT:
             counts[_kind_sent(entry)] += 1
             total += count
     phrases = [f"{counts[kind]} × {text}" for kind, text in _SENT.items() if counts[kind]]
@@ -164,9 +179,24 @@ def sent_phrases(entries: Iterable[ledger.Entry]) -> list[str]:
 
 def _kind_sent(entry: ledger.Entry) -> str:
     """A key of `_SENT`, or an empty text for any other message."""
-    if entry["kind"] == "evaluation" and not any(map(entry.get, ("metrics", "sums", "localBaseline"))):
-        return "withheld"
+    if entry["kind"] == Message.EVALUATION and not any(map(entry.get, ("metrics", "sums", "localBaseline"))):
+        return _WITHHELD
+    if entry["kind"] == Message.MODEL and entry.get("initial"):
+        return _INITIAL
+    if entry.get("merged"):
+        return _MERGED
     return entry["kind"] if entry["kind"] in _SENT else ""
+
+
+def _during(period: Period, entries: Iterable[ledger.Entry]) -> Iterator[ledger.Entry]:
+    """Raises LedgerError."""
+    for entry in entries:
+        try:
+            is_included = not period.is_limited or period.includes(datetime.fromisoformat(entry["time"]))
+        except (KeyError, TypeError, ValueError, OverflowError):
+            raise ledger.LedgerError("an entry has no valid time") from None
+        if is_included:
+            yield entry
 
 
 def _ledger(place: Path, study: Study) -> Iterator[ledger.Entry]:

@@ -7,11 +7,14 @@ from html.parser import HTMLParser
 
 import pytest
 
+from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.ledger import LedgerFile
+from metisfl.sites.messages import Message
 from metisfl.sites.row_history import Notice, RowHistory
 from metisfl.spec import parse_federation
 from metisfl.spec.table import TableSpec
 from metisfl_site.offers import OfferError, review
+from metisfl_site.offers.accounts import sent_phrases
 from metisfl_site.offers.format.statement import statement_of
 from metisfl_site.offers.table_jobs.site_table import problems
 from tests.unit.offers.staged import SITE
@@ -74,6 +77,44 @@ def test_the_pages_account_for_every_study_and_keep_text_as_text(staged):
         assert "Lovelace" not in page.text
     for expected in ("EK 2026/17", "4 × model update", "4 of 5 used 1 ", "This site has declined it"):
         assert expected in report.text
+
+
+def test_the_approval_page_lists_the_names_of_classes(staged):
+    stage = staged()
+    stage.receive("one")
+    stage.command("show", "one", "--html", stage.root / "show.html")
+    plain = Page(stage.root / "show.html").text.partition("What would leave")[2].partition("What speaks against")[0]
+    technical = stage.command("show", "one").partition("What leaves this site")[2].partition("Conflicts")[0]
+    for text in (plain, technical):
+        assert "names of the model's classes" in text
+        assert "before training" in text
+
+
+def test_every_message_of_the_protocol_is_a_kind_that_the_approval_page_describes():
+    on_the_stream = {field.name for field in pb.LearnerMessage.DESCRIPTOR.oneofs_by_name["message"].fields}
+    uploads = {name.removeprefix("UPLOAD_KIND_").lower() for name, number in pb.UploadKind.items() if number}
+    assert (on_the_stream - {"heartbeat"}) | uploads <= set(Message)
+
+
+def test_the_report_tells_initial_weights_from_a_trained_model():
+    models = [{"kind": "model", "initial": initial} for initial in (True, False, False)]
+    assert sent_phrases(models) == ["2 × trained model", "1 × initial model, not trained in this study"]
+
+
+def test_the_report_covers_a_range_of_dates(staged):
+    with_history(stage := staged(approval="KnownCode"))
+    ledger = LedgerFile(stage.place(SITE, "one") / "state" / "ledger.jsonl")
+    for time in ("2100-12-31T23:59:59", "2101-01-01T00:00:00", "2101-12-31T23:59:59", "2102-01-01T00:00:00"):
+        ledger.append("update", {"time": f"{time}+00:00"})
+    year = ("--from", "2101-01-01", "--until", "2101-12-31")
+    stage.command("report", *year, "--html", stage.root / "report.html")
+    for text in (stage.command("report", *year), Page(stage.root / "report.html").text):
+        assert "from 2101-01-01 until 2101-12-31" in text
+        assert "2 × model update" in text
+        assert "Ada" in text
+        assert "three" not in text
+    assert "5 × model update" in stage.command("report", "--until", "2100-12-31")
+    assert "one:" not in stage.command("report", "--until", "2001-01-01")
 
 
 def test_the_digest_covers_the_statement(staged):

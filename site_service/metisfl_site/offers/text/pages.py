@@ -23,6 +23,7 @@ from metisfl_site.offers.journal import Entry
 from metisfl_site.offers.settings import Dataset
 from metisfl_site.offers.studies import State
 from metisfl_site.offers.text import summary
+from metisfl_site.offers.text.leaving import leaving, sends_initial_model
 from metisfl_site.offers.text.reading import Reading
 
 _STYLE = """
@@ -127,7 +128,7 @@ def study_page(reading: Reading, now: datetime) -> str:
         _tag("h2", "Details for technical staff"),
         _facts([*_rows(asked), ("digest", offer.digest)]),
         _tag("h3", "What is sent"),
-        _facts(_rows(summary.leaving(terms, reading.dataset))),
+        _facts(_rows(leaving(terms, reading.dataset))),
         _tag("p", " ".join(reading.rights)),
         _tag("p", _tag("small", _DIGEST)),
     )
@@ -142,13 +143,14 @@ def report_page(account: Account) -> str:
     ]
     weakened = [f"{when(entry)}: {entry.text}" for entry in account.weakened]
     return _page(
-        f"Studies at {account.site.metadata.name}",
+        f"Studies at {account.site.metadata.name} {account.period}".rstrip(),
         account.at,
+        *([_tag("p", account.coverage)] if account.period.is_limited else []),
         *([_tag("h2", "This account is incomplete"), _list(account.problems)] if account.problems else []),
         _tag("h2", "Overview"),
         _table(("Study", "Data set", "State", "Was anything sent?"), overview)
         if overview
-        else _tag("p", "No study has been offered."),
+        else _tag("p", "No study was active." if account.period.is_limited else "No study has been offered."),
         _tag("h2", "What remains of each limit"),
         _tag("p", "This site's limits hold for a data set, over all studies together."),
         _table(("Data set", "Limit", "Use", "Remaining"), left),
@@ -266,11 +268,19 @@ def _metrics(terms: StudyTerms) -> Iterator[str]:
 
 def _leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
     yield "The rows themselves stay here. The number of rows is sent."
+    if terms.kind.facts.has_model:
+        yield (
+            "The names of the model's classes and input columns, as readable text. If the program takes them from the "
+            "data, they can show that a rare diagnosis occurs here."
+        )
+    if sends_initial_model(terms, dataset):
+        yield "If this site is asked: the model as the program creates it, before training. It is not protected."
     yield from _contribution(terms)
     if dataset.policy.metrics != []:
         yield from _metrics(terms)
+    yield "Technical messages: which software runs, when this site works, and the kinds of its warnings and errors."
     if dataset.share_errors:
-        yield "The text of error messages, which can quote the data."
+        yield "The text of warnings and error messages, which can quote the data."
 
 
 def _history(entries: Sequence[Entry], *, named: bool) -> _Markup:

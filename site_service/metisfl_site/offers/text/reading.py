@@ -17,6 +17,7 @@ from metisfl_site.offers.journal import DECISIONS, Entry
 from metisfl_site.offers.settings import Dataset, Site
 from metisfl_site.offers.studies import UNDER_WAY, State, Study, labels
 from metisfl_site.offers.text import summary
+from metisfl_site.offers.text.leaving import leaving
 
 
 @dataclass(frozen=True)
@@ -99,7 +100,7 @@ class Reading:
             yield "The last decisions about this name or this code:"
             yield from (f"  {decision_line(entry)}" for entry in self.decisions[-5:])
         yield "What leaves this site:"
-        yield from summary.leaving(offer.terms, self.dataset)
+        yield from leaving(offer.terms, self.dataset)
         is_own_code = self.lacking and not offer.terms.analyses
         for title, lines in (
             ("Conflicts with the policy", [*(each.detail for each in self.conflicts), *self.preview.lines()]),

@@ -1,0 +1,171 @@
+"""What can leave a site in a study, for the steward who approves it. Pure.
+
+The list has an entry for every kind of message in the ledger, so a new kind cannot be left out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import assert_never
+
+from metisfl.schemes import Scheme
+from metisfl.sites.messages import Message
+from metisfl.sites.study_terms import StudyTerms
+from metisfl.spec.analyses import AnalysisType
+from metisfl.spec.noise import noise_of
+from metisfl.text import plural
+from metisfl_site.offers.settings import Dataset
+from metisfl_site.offers.text.summary import row
+
+_PROTECTION = {
+    Scheme.CLEAR: "not masked: the coordinator can read each one",
+    Scheme.MASKS: "masked: the coordinator reads only sums of at least {} updates",
+    Scheme.CKKS: "encrypted: the coordinator cannot read them; sites read means of at least {} updates",
+    Scheme.SWARM: "encrypted: the coordinator cannot read them; the sites that merge them read each one",
+}
+_SUMS = {
+    AnalysisType.TABLE: "counts in each group, also of single rows; sums, sums of squares and some histograms",
+    AnalysisType.GLM: "counts and moments, and in each step the likelihood, its gradient and the information matrix",
+    AnalysisType.KAPLAN_MEIER: "events and censored rows in each step of time, also single ones",
+    AnalysisType.COX: (
+        "counts and moments, and in each step the likelihood and its derivatives, in the end also weighted by a "
+        "survival curve; no times"
+    ),
+    AnalysisType.BOOSTED_TREES: "for each level of each tree, histograms of rows and gradients, also of single rows",
+    AnalysisType.CUSTOM: "whatever its code computes from the rows",
+}
+_LIMITS = (
+    "two results whose rows or groups differ by one person can show that person",
+    "the digits of curves and means can give a hidden count or a rare value",
+    "some sums of a few sites are not withheld, such as counts of missing values",
+    "the manual's page 'Limits of the rules on disclosure' lists the other limits",
+)
+"""The chief ones of docs/privacy/disclosure-limits.md."""
+_TRUSTED = "the coordinator sees exact totals, also of groups that results hide, and is trusted with them"
+_NOT_MASKED = "not masked: the coordinator reads this site's own values, which can show counts of a few persons"
+
+
+def leaving(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    """Yield the rows that describe what the learner sends, if the code opens no connections of its own."""
+    for kind in Message:
+        yield from _rows(kind, terms, dataset)
+
+
+def sends_initial_model(terms: StudyTerms, dataset: Dataset) -> bool:
+    """Return whether the site can be asked for the weights with which the study begins."""
+    return terms.trains and terms.initial_model_from_learner and dataset.policy.send_initial_model
+
+
+def _rows(kind: Message, terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    """Yield nothing if the study does not send this kind of message."""
+    match kind:
+        case Message.SUMS:
+            yield from _sums(terms, dataset)
+        case Message.READY:
+            if not terms.analyses:
+                yield row("sizes", "the numbers of training and test examples, and the names and shapes of tensors")
+            if terms.kind.facts.has_model:
+                yield row("names", "the names of the model's classes and input columns, as readable text")
+                yield row("", "if the code takes these names from the data, they can show a rare class at this site")
+                yield row("", "checksums of its vocabularies, and of the tensors that it does not train")
+        case Message.STATISTICS:
+            yield from _statistics(terms)
+        case Message.FROZEN:
+            if sends_initial_model(terms, dataset):
+                yield row("fixed part", "the tensors that are not trained, if this site is asked; not protected")
+        case Message.MODEL:
+            if sends_initial_model(terms, dataset):
+                yield row("first model", "the weights before training, if this site is asked; not protected")
+            if terms.trains and terms.scheme is Scheme.SWARM:
+                yield row("merged", "the encrypted mean of several sites' updates, if this site is asked to merge")
+        case Message.UPDATE:
+            if terms.trains:
+                yield row("updates", f"trained weights, at most {terms.most_trainings} times with repeated tasks")
+                yield row("", _PROTECTION[terms.scheme].format(terms.min_contributors))
+                yield row("", _noise(terms))
+                yield row("", "with each update: the numbers of examples and steps, and the training time")
+        case Message.MASKING:
+            if terms.scheme.facts.masked:
+                yield row("mask keys", "public keys and shares of secrets for the masks, which contain no data")
+        case Message.EVALUATION:
+            if terms.kind.facts.has_model:
+                yield from _metrics(terms, dataset)
+        case Message.CODE:
+            yield row("software", "the checksum of the code, the release of MetisFL and the name of the framework")
+        case Message.WARNING:
+            yield row("warnings", "their names" + (", and the message" if dataset.share_errors else ", no message"))
+        case Message.LEAVE:
+            yield row("presence", "when this site connects, its progress, and why it pauses, declines or leaves")
+        case Message.FAILURE:
+            details = ", and the message" if dataset.share_errors else ", no message"
+            yield row("errors", f"type, file and line{details}")
+        case _:
+            assert_never(kind)
+
+
+def _sums(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    if not terms.analyses or terms.table is None:
+        return
+    how = f"masked among {terms.min_contributors} or more sites" if terms.scheme.facts.masked else "not masked"
+    yield row("sums", f"exact, {how}; table.minCount is {terms.table.min_count}")
+    yield row("", "the number of rows, and which columns have values")
+    yield from (row("", f"{entry.name}: {_SUMS[entry.type]}") for entry in terms.analyses)
+    if any(entry.weights for entry in terms.analyses):
+        yield row("", "with weights: the sums of a Table by treatment, and sums of weights, also of single rows")
+    if any(entry.heterogeneity for entry in terms.analyses):
+        yield row("", "with heterogeneity: this site's own estimates and their variances")
+    if any(entry.baseline for entry in terms.analyses):
+        yield row("", "with a baseline: the events and the time at risk in each piece")
+    yield row("trust", _TRUSTED)
+    yield row("results", _results(terms, dataset))
+    yield from (row("" if index else "limits", limit) for index, limit in enumerate(_LIMITS))
+
+
+def _statistics(terms: StudyTerms) -> Iterator[str]:
+    if (terms.where and terms.has_statistics) or any(terms.where or each.where for each in terms.analyses or ()):
+        yield row("criteria", "how many rows each has excluded, even if few; results merge small counts")
+    if terms.has_statistics and terms.table is not None:
+        how = "masked" if terms.scheme.facts.masked else "not masked"
+        what = "counts, means, spreads and histograms of the columns"
+        what += ", and of the rows per person" if terms.table.person else ""
+        exact = f"{what}, {how}; table.minCount is {terms.table.min_count}"
+        private = f"counts, means and spreads of the columns, with noise from this site, {how}"
+        yield row("statistics", private if terms.table.is_private else exact)
+        if not terms.table.is_private:
+            yield row("trust", _TRUSTED)
+            yield row("limits", "bins, and a column that is constant at each site, can show one site's counts")
+
+
+def _metrics(terms: StudyTerms, dataset: Dataset) -> Iterator[str]:
+    if terms.differential_privacy is not None and (versions := terms.differential_privacy.private_evaluations):
+        yield row("metrics", f"a histogram of predictions with noise from this site, for {plural(versions, 'version')}")
+        return
+    if dataset.policy.metrics == []:
+        yield row("metrics", "none: the policy withholds them")
+        return
+    names = "all that the code reports" if dataset.policy.metrics is None else ", ".join(dataset.policy.metrics)
+    yield row("metrics", f"{names}; exact, from at most {terms.most_evaluations} evaluations")
+    if terms.local_baseline:
+        yield row("", "also those of a model that is trained on this site's data alone")
+    if dataset.share_sums:
+        yield row("", "with the sums behind pooled metrics, such as the number of examples in each class")
+    yield row("", _NOT_MASKED)
+    if dataset.policy.secure_aggregation is not None:
+        yield row("warning", "the policy requires masks, which do not cover metrics; `metrics: []` withholds them")
+
+
+def _results(terms: StudyTerms, dataset: Dataset) -> str:
+    """What docs/privacy/disclosure.md promises."""
+    if not terms.scheme.facts.masked:
+        sites = "may show this site's own sums"
+    elif dataset.policy.show_own_sums:
+        sites = "may show this site's own sums, as its policy has showOwnSums"
+    else:
+        sites = f"withhold groups and values of fewer than {terms.min_contributors} sites"
+    return f"built-in types withhold what shows fewer than minCount persons, and {sites}; not so a modified controller"
+
+
+def _noise(terms: StudyTerms) -> str:
+    privacy = terms.differential_privacy
+    values = {"unit": privacy.unit.lower(), "budget": f"ε {privacy.epsilon}, δ {privacy.delta}"} if privacy else {}
+    return noise_of(privacy).facts.summary.format(**values, colluders=privacy and privacy.colluders)
