@@ -1,11 +1,11 @@
-"""Hands the final model to the sites that have asked for it, before the federation becomes Complete."""
+"""Hands the final model and the best version to the sites that have asked for it, before the federation becomes Complete."""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from metisfl.api import FederationState
@@ -22,7 +22,7 @@ from metisfl_controller.transfers.downloads import Download
 
 BASE_SECONDS = 300.0
 SLOWEST_BYTES_PER_SECOND = 125_000
-"""The controller waits for BASE_SECONDS, and for the time that the file takes at this rate."""
+"""The controller waits for BASE_SECONDS, and for the time that the files take at this rate."""
 
 _POLL_SECONDS = 0.05
 
@@ -34,7 +34,8 @@ class Handover:
     spec: Callable[[], FederationSpec]
     registry: Registry
     committed: CommittedState
-    _download: asyncio.Future[Download] | None = None
+    _downloads: dict[str, asyncio.Future[Download]] = field(default_factory=dict)
+    """By the digest of the file."""
     _closed: bool = False
 
     @property
@@ -50,6 +51,14 @@ class Handover:
         return version if complete and self.allowed and version is not None and version.stored else None
 
     @property
+    def offered(self) -> list[StoredVersion]:
+        """That version, followed by the best one if the federation keeps it."""
+        if self.version is None:
+            return []
+        best = self.committed.best_version
+        return [self.version] if best is None else [self.version, best]
+
+    @property
     def awaited(self) -> list[str]:
         """The learners that want this version, and have neither left nor been lost."""
         present = [] if self.version is None else self.registry.present()
@@ -59,18 +68,19 @@ class Handover:
         """The task that tells a learner of the outcome."""
         assert self.committed.outcome is not None
         task = stop_message(self.committed.outcome)
-        if (version := self.version) is not None:
+        for announced, version in zip((task.published, task.best), self.offered, strict=False):
             file = version.published
-            task.published.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
+            announced.CopyFrom(pb.PublishedModel(version=version.version, sha256=file.sha256, size=file.bytes))
         return task
 
     async def finish(self, send: Callable[[str, pb.Task], None]) -> None:
         """Stop the learners that want the model, and wait until they have left or the time is over."""
-        if (version := self.version) is None:
+        if self.version is None:
             return
         for name in self.awaited:
             send(name, self.stop())
-        deadline = time.monotonic() + BASE_SECONDS + version.published.bytes / SLOWEST_BYTES_PER_SECOND
+        size = sum(version.published.bytes for version in self.offered)
+        deadline = time.monotonic() + BASE_SECONDS + size / SLOWEST_BYTES_PER_SECOND
         while self.awaited and not self._closed and time.monotonic() < deadline:  # noqa: ASYNC110 - leases also expire
             await asyncio.sleep(_POLL_SECONDS)
         learners = self.registry.learners.values()
@@ -85,11 +95,13 @@ class Handover:
 
     async def download(self, sha256: str) -> Download | None:
         """None unless sites may download a file with this digest. Raises OSError and ValueError."""
-        if (version := self.version) is None or version.published.sha256 != sha256:
+        version = next((each for each in self.offered if each.published.sha256 == sha256), None)
+        if version is None:
             return None
-        if self._download is None or (self._download.done() and self._download.exception()):
-            self._download = asyncio.ensure_future(asyncio.to_thread(self._open, version))
-        return await asyncio.shield(self._download)
+        opening = self._downloads.get(sha256)
+        if opening is None or (opening.done() and opening.exception()):
+            opening = self._downloads[sha256] = asyncio.ensure_future(asyncio.to_thread(self._open, version))
+        return await asyncio.shield(opening)
 
     def _open(self, version: StoredVersion) -> Download:
         nbytes, source = version.published.bytes, self.committed.store.published(version)

@@ -69,6 +69,8 @@ class CommittedState:
         self.outcome: Outcome | None = None
         self.published_version: StoredVersion | None = None
         """Set together with the outcome."""
+        self.best_version: StoredVersion | None = None
+        """The file of `best`."""
         self.code = CodeRecord()
         self.version_metrics: dict[int, dict[str, Mean]] = {}
         """Metrics of every evaluated version, from learners."""
@@ -278,7 +280,11 @@ class CommittedState:
         await self.find_best()
 
     async def find_best(self) -> None:
-        self.best = await self.in_store(self.store.best)
+        self.best, self.best_version = await self.in_store(self._best_with_file)
+
+    def _best_with_file(self) -> tuple[BestVersion | None, StoredVersion | None]:
+        best = self.store.best()
+        return best, None if best is None else self.store.version(best.version)
 
     async def warn_if_best_is_missing(self) -> None:
         by = self.store.best_by

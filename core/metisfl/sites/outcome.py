@@ -15,6 +15,12 @@ OUTCOME_FILE = "outcome.json"
 LEAVING_FILE = "leaving"
 """Contains Paused or Left. A learner that is stopped by a signal tells the controller that reason."""
 
+MODEL_FILE = "model.safetensors"
+"""The final model, in the folder of `metisfl join --output`."""
+
+BEST_FILE = "best.safetensors"
+"""The best version, in the same folder, if the federation keeps one."""
+
 UNREACHABLE_FILE = "unreachable"
 """Exists from when the controller stops answering until the learner has joined again."""
 

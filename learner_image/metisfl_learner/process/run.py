@@ -92,7 +92,12 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
         folder = settings.output_dir
         if folder is None and (settings.entrypoint == SCRIPT or settings.group_model) and settings.state_dir:
             folder = settings.state_dir / "published"  # A script's loop ends with the published model.
-        output = ModelOutput(folder, settings.model_key, gate.ledger, log, settings.group_model) if folder else None
+        output = None
+        if folder is not None:
+            with_best = settings.output_dir is not None
+            output = ModelOutput(
+                folder, settings.model_key, gate.ledger, log, settings.group_model, with_best=with_best
+            )
         where = "" if settings.outcome_file is None else _AT_A_SITE
         try:
             check_entrypoint(gate, settings)

@@ -16,12 +16,11 @@ from metisfl.encryption.keys import ModelKey
 from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
 from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.privacy.ledger import Ledger
-
-FILE = "model.safetensors"
 
 MAX_ATTEMPTS = 5
 """Number of consecutive attempts that may end without new data."""
@@ -41,22 +40,33 @@ class _Download(FrozenDownload):
 
 
 class ModelOutput:
-    """The folder of `metisfl join --output`. `key`: the model key, if models are encrypted.
+    """The folder of `metisfl join --output`. `key`: the model key, if models are encrypted. `with_best`: also store
+    the best version, if the federation keeps one.
 
     `link`: a path that a site's aggregator shares with its learners, whose controller does not have the final
     model. The aggregator links its file there before it ends the group. The site removes the link when it starts.
     """
 
     def __init__(
-        self, folder: Path, key: ModelKey | None, ledger: Ledger, log: ContextLogger, link: Path | None = None
+        self,
+        folder: Path,
+        key: ModelKey | None,
+        ledger: Ledger,
+        log: ContextLogger,
+        link: Path | None = None,
+        *,
+        with_best: bool = True,
     ) -> None:
         """Raises FatalError now if the folder cannot be written, and not at the end of the federation."""
-        self._file = folder / FILE
+        self._file = folder / MODEL_FILE
+        self._best_file = folder / BEST_FILE if with_best else None
         self._link = link
         self._key = key
         self._ledger = ledger
         self._log = log
         self._download: _Download | None = None
+        self._fetched: dict[Path, tuple[pb.PublishedModel, str]] = {}
+        """The version in each file that was stored, and a message that says so."""
         self._attempts = 0
         self._why_not = ""
         self.stored: Path | None = None
@@ -67,6 +77,7 @@ class ModelOutput:
             folder.mkdir(parents=True, exist_ok=True)
             tempfile.TemporaryFile(dir=folder).close()
             remove_left_overs(self._file)
+            remove_left_overs(folder / BEST_FILE)
         except OSError as error:
             raise self._unwritable(error) from error
 
@@ -88,23 +99,36 @@ class ModelOutput:
             self.result = f"no model was stored: {self._why_not or 'the federation has sent none'}"
             self._log.warning("%s", self.result)
             return
-        published = stop.published
         try:
-            if self._download is None or self._download.published != published:
-                self._download = _Download(published, tempfile.TemporaryFile(dir=self._file.parent))  # noqa: SIM115
-            self._log.info("downloading the final model: version %d, %d bytes", published.version, published.size)
-            await self._continue(client, lease_id, self._download)
-            with self._download.file as arrived:
-                sha256 = await asyncio.to_thread(self._store, arrived, published)
+            await self._fetch(client, lease_id, stop.published, self._file)
             if self._link is not None:
                 self._link.unlink(missing_ok=True)
                 self._link.symlink_to(self._file.absolute())
+            if self._best_file is not None and stop.HasField("best"):
+                await self._fetch(client, lease_id, stop.best, self._best_file)
+            elif self._best_file is not None:
+                # `metisfl.find_model` would prefer the best version of an earlier study to this model.
+                self._best_file.unlink(missing_ok=True)
         except OSError as error:
             raise self._unwritable(error) from error
-        await self._ledger.record("published", version=published.version, file=str(self._file), sha256=sha256)
         self.stored = self._file
-        self.result = f"version {published.version} is stored in {self._file}, SHA-256 {sha256}"
-        self._log.info("%s", self.result)
+        self.result = "; ".join(result for _, result in self._fetched.values())
+
+    async def _fetch(self, client: ControllerClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
+        """Download a version into a file, unless an earlier attempt has done so. Also raises OSError."""
+        if file in self._fetched and self._fetched[file][0] == published:
+            return
+        if self._download is None or self._download.published != published:
+            self._download = _Download(published, tempfile.TemporaryFile(dir=file.parent))  # noqa: SIM115
+        self._log.info("downloading %s: version %d, %d bytes", file.name, published.version, published.size)
+        await self._continue(client, lease_id, self._download)
+        with self._download.file as arrived:
+            self._download = None
+            sha256 = await asyncio.to_thread(self._store, arrived, published, file)
+        await self._ledger.record("published", version=published.version, file=str(file), sha256=sha256)
+        result = f"version {published.version} is stored in {file}, SHA-256 {sha256}"
+        self._fetched[file] = (published, result)
+        self._log.info("%s", result)
 
     async def _continue(self, client: ControllerClient, lease_id: str, download: _Download) -> None:
         before = download.arriving.received
@@ -120,7 +144,7 @@ class ModelOutput:
                 raise StreamClosedError(why) from error
             raise
 
-    def _store(self, arrived: BinaryIO, published: pb.PublishedModel) -> str:
+    def _store(self, arrived: BinaryIO, published: pb.PublishedModel, path: Path) -> str:
         """Returns the SHA-256 of the stored file."""
         # Imported only here, because learners start faster without the libraries for encryption.
         from metisfl.encryption.downloads import decrypting
@@ -128,7 +152,7 @@ class ModelOutput:
         digest = hashlib.sha256()
         arrived.seek(0)
         try:
-            with decrypting(self._file, self._key, published.version) as target, replacing(target) as file:
+            with decrypting(path, self._key, published.version) as target, replacing(target) as file:
                 while piece := arrived.read(1 << 20):
                     digest.update(piece)
                     file.write(piece)
@@ -139,7 +163,7 @@ class ModelOutput:
             raise FatalError(ExitCode.UNEXPECTED, f"the final model was not stored: {error}") from None
         if self._key is None:
             return digest.hexdigest()
-        with self._file.open("rb") as stored:
+        with path.open("rb") as stored:
             return hashlib.file_digest(stored, "sha256").hexdigest()
 
     def _unwritable(self, error: OSError) -> FatalError:

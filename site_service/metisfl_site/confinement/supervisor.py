@@ -20,7 +20,7 @@ from pathlib import Path
 from metisfl.exits import LearnerExit
 from metisfl.host.files import regular_file, remove_left_overs, replacing
 from metisfl.sites import ledger
-from metisfl.sites.outcome import OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
+from metisfl.sites.outcome import BEST_FILE, MODEL_FILE, OUTCOME_FILE, JoinOutcome, read_outcome, write_outcome
 from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
@@ -44,7 +44,7 @@ NO_CUDA = (
     "instead. Run the site as another user than root"
 )
 
-_PUBLISHED, _MODEL = "published", "model.safetensors"
+_PUBLISHED = "published"
 
 
 class Confinement(SpecModel):
@@ -234,7 +234,10 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
     """Ends as the learner has: by its signal, or else with the returned status."""
     if output is not None:
         try:
-            _deliver(state_dir, output / _MODEL)
+            if os.path.lexists(state_dir / _PUBLISHED / MODEL_FILE) and output != state_dir / _PUBLISHED:
+                (output / BEST_FILE).unlink(missing_ok=True)  # It belongs to the model that is replaced.
+            for name in (MODEL_FILE, BEST_FILE):
+                _deliver(state_dir, output / name)
         except OSError as error:
             _say(problem := f"the model cannot be moved from {state_dir / _PUBLISHED} to {output}: {error}")
             status = LearnerExit.SETTINGS
@@ -256,15 +259,15 @@ def _has_ended(state_dir: Path) -> bool:
 
 def _deliver(state_dir: Path, target: Path) -> None:
     """The learner cannot write the output folder, which may hold its policy."""
-    source = state_dir / _PUBLISHED / _MODEL
+    source = state_dir / _PUBLISHED / target.name
     if source == target or not os.path.lexists(source):
         return
     folder = os.open(source.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
         remove_left_overs(target)
-        with regular_file(Path(_MODEL), folder) as model, replacing(target) as copy:
+        with regular_file(Path(target.name), folder) as model, replacing(target) as copy:
             shutil.copyfileobj(model, copy)
-        os.unlink(_MODEL, dir_fd=folder)
+        os.unlink(target.name, dir_fd=folder)
     finally:
         os.close(folder)
     _say(f"the model has been moved to {target}")

@@ -71,6 +71,16 @@ def test_every_site_stores_the_coordinators_model(study: Study, spec: dict, code
         assert study.read(f"{site}/state/outcome.json")["outcome"] == "Complete"
 
 
+def test_a_site_also_stores_the_best_version(study: Study) -> None:
+    # The loss falls, so an early version has its largest value.
+    run = study.run("a", evaluation={"best": {"metric": "loss", "goal": "Maximise"}})
+    site = study.join("a")
+    assert [process.wait(120) for process in (run, site)] == [0, 0], study.log()
+    stored = {file.name: sha256(file) for file in (study.root / "a" / "results").iterdir()}
+    assert stored == {name: sha256(study.output / name) for name in ("model.safetensors", "best.safetensors")}
+    assert len(set(stored.values())) == 2
+
+
 def test_other_code_is_a_warning_and_the_model_can_be_withheld(study: Study) -> None:
     run = study.run("ab", learner={"withholdModel": True}, output={"url": f"file://{study.root}/models"})
     sites = [study.join("a"), study.join("b", code=STALE)]

@@ -6,12 +6,11 @@ from datetime import datetime
 from pathlib import Path
 
 from metisfl.sites import budget_file, ledger
+from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
 from metisfl.sites.record import LINK, OWN_BUDGET
 from metisfl_site.offers import working_folder
 from metisfl_site.offers.folder import SiteFolder
 from metisfl_site.offers.studies import CLOSED, State, Study
-
-MODEL = "model.safetensors"
 
 _RECORD = (ledger.FILE, budget_file.FILE, OWN_BUDGET, LINK)
 """In a state directory: what `metisfl ledger` reads."""
@@ -31,7 +30,7 @@ def removable(folder: SiteFolder, study: Study, *, model: bool) -> list[Path]:
     state, saved = place / "state", working_folder.saved(place, study.offer.files)
     kept = {ledger.protected_file(state), *(state / name for name in _RECORD)}
     if not model:
-        kept |= {place / MODEL, *saved}
+        kept |= {place / MODEL_FILE, place / BEST_FILE, *saved}
     listed_by_entry = {state, *(path.parent for path in saved)}
     found = []
     for path in _inside(place):

@@ -8,13 +8,14 @@ import pytest
 
 from metisfl.logs import logger
 from metisfl.proto.v1 import controller_pb2 as pb
+from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
 from metisfl.wire.frames import ChunkFrame, checksum
 from metisfl.wire.limits import CHUNK_BYTES
 from metisfl_learner.connection.client import StreamClosedError
 from metisfl_learner.connection.transfers import TransferError
 from metisfl_learner.exits import FatalError
 from metisfl_learner.privacy.ledger import Ledger
-from metisfl_learner.session.published import FILE, MAX_ATTEMPTS, ModelOutput
+from metisfl_learner.session.published import MAX_ATTEMPTS, ModelOutput
 
 CONTENT = random.Random(1).randbytes(2 * CHUNK_BYTES + 7)
 
@@ -56,11 +57,30 @@ async def test_an_interrupted_download_continues(tmp_path: Path) -> None:
     assert files_in(tmp_path) == []
     await output.receive(client, "lease", stop())
     assert client.offsets == [0, 2 * CHUNK_BYTES]
-    assert (tmp_path / FILE).read_bytes() == CONTENT
+    assert (tmp_path / MODEL_FILE).read_bytes() == CONTENT
+
+
+async def test_an_interrupted_download_of_the_best_version_does_not_repeat_the_final_model(tmp_path: Path) -> None:
+    task = stop()
+    task.best.CopyFrom(task.published)
+    output, client = output_in(tmp_path), Client(2)
+    for _ in range(2):
+        with pytest.raises(StreamClosedError):
+            await output.receive(client, "lease", task)
+    await output.receive(client, "lease", task)
+    assert client.offsets == [0, 2 * CHUNK_BYTES] * 2
+    assert files_in(tmp_path) == [CONTENT] * 2
+    assert BEST_FILE in output.result
+
+
+async def test_the_best_version_of_an_earlier_study_is_removed(tmp_path: Path) -> None:
+    (tmp_path / BEST_FILE).write_bytes(b"earlier")
+    await output_in(tmp_path).receive(Client(3), "lease", stop())
+    assert files_in(tmp_path) == [CONTENT]
 
 
 async def test_a_file_with_another_digest_replaces_nothing(tmp_path: Path) -> None:
-    (tmp_path / FILE).write_bytes(b"earlier")
+    (tmp_path / MODEL_FILE).write_bytes(b"earlier")
     with pytest.raises(FatalError, match="the controller has announced another"):
         await output_in(tmp_path).receive(Client(3), "lease", stop(b"other"))
     assert files_in(tmp_path) == [b"earlier"]
