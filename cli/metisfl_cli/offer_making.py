@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -22,6 +23,7 @@ from metisfl_driver.submission.project import Project
 from metisfl_driver.submission.records import looks_like_records
 from metisfl_driver.submission.requirements_file import RequirementsFile
 from metisfl_site.offers import OfferError, settings
+from metisfl_site.offers.description import read_descriptions
 from metisfl_site.offers.format.code import files_of
 from metisfl_site.offers.format.inbox import Inbox
 from metisfl_site.offers.format.keys import SiteCard
@@ -42,6 +44,16 @@ def read_cards(folder: Path) -> dict[str, SiteCard]:
         if cards.setdefault(card.metadata.name, card) != card:
             raise OfferError(f"{folder} has two different files for the site {card.metadata.name}; remove the old one")
     return cards
+
+
+def datasets_of(cards: Mapping[str, SiteCard], folder: Path) -> dict[str, set[str]]:
+    """The names of each site's data sets. A site sends its public file only once, so its description in `folder` can
+    list newer ones."""
+    datasets = {name: set(card.spec.datasets) for name, card in cards.items()}
+    with suppress(OfferError):  # An offer needs no description. `metisfl check --sites` says what is wrong with it.
+        for name, description in read_descriptions(folder).items():
+            datasets.setdefault(name, set()).update(description.spec.datasets)
+    return datasets
 
 
 @dataclass(frozen=True)

@@ -112,7 +112,7 @@ def offer(
     from datetime import UTC, datetime, timedelta
 
     from metisfl.spec import SpecError
-    from metisfl_cli.offer_making import Code, make_offers, read_cards
+    from metisfl_cli.offer_making import Code, datasets_of, make_offers, read_cards
     from metisfl_driver.bundle import BundleError
     from metisfl_driver.submission import SubmissionError
     from metisfl_site.offers import OfferError
@@ -137,11 +137,12 @@ def offer(
         if max(map(len, sealed)) > MAX_BYTES:
             raise OfferError(f"the offer cannot be sent: {TOO_LARGE}")
         _list(source, offered)
+        datasets = datasets_of(cards, sites)
         if "://" not in to and not dry_run:
             Path(to).mkdir(parents=True, exist_ok=True)
         for each, content in zip(offers, sealed, strict=True):
             _send(each, content, to, dry_run=dry_run)
-            if each.terms.dataset not in cards[each.site].spec.datasets:
+            if each.terms.dataset not in datasets[each.site]:
                 click.echo(f"warning: the file of {each.site} lists no data set {each.terms.dataset}", err=True)
         if not dry_run:
             _read_back(

@@ -1,4 +1,4 @@
-"""Hands the final model and the best version to the sites that have asked for it, before the federation becomes Complete."""
+"""Hands the final model and the best version to the sites that want them, before the federation is Complete."""
 
 from __future__ import annotations
 

@@ -6,12 +6,14 @@ a call are refused before their first message is read, and each client can only 
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
 import grpc
+import grpc.aio
 
 from metisfl_controller.security.authorization import Authorizer, NotAdmittedError
 from metisfl_controller.server.calls import Context, Received, abort, first_message
@@ -45,7 +47,7 @@ class CallLimits:
                 request = await first_message(messages, context, ENROLMENT_SECONDS)
             await context.write(await handler(request, context))
 
-        return serve
+        return _quiet_on_broken_link(serve)
 
     def unary(self, handler: UnaryHandler) -> StreamHandler:
         async def serve(messages: Messages, context: Context) -> None:
@@ -66,7 +68,7 @@ class CallLimits:
             async with self._under_way(learner, MAX_CALLS, context):
                 await handler(messages, context)
 
-        return serve
+        return _quiet_on_broken_link(serve)
 
     @asynccontextmanager
     async def _under_way(self, caller: str, most: int, context: Context) -> AsyncIterator[None]:
@@ -79,3 +81,16 @@ class CallLimits:
             self._calls[caller] -= 1
             if not self._calls[caller]:
                 del self._calls[caller]
+
+
+def _quiet_on_broken_link(handler: StreamHandler) -> StreamHandler:
+    """Treat a write that fails because the connection has broken like a call that the learner has cancelled. gRPC would
+    log a traceback, also if the handler returned and gRPC then failed to send the status."""
+
+    async def serve(messages: Messages, context: Context) -> None:
+        try:
+            await handler(messages, context)
+        except grpc.aio.InternalError as error:
+            raise asyncio.CancelledError from error
+
+    return serve

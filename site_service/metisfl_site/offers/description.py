@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from importlib.metadata import distributions, packages_distributions
+from itertools import islice
 from pathlib import Path
 from typing import Literal
 
@@ -21,6 +23,9 @@ from metisfl_site.offers.settings import Site
 
 KIND = "SiteDescription"
 SUFFIX = ".description.yaml"
+
+_PARQUET = b"PAR1"
+_EXAMINED_FILES = 10_000
 
 
 class Column(SpecModel):
@@ -79,7 +84,8 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
     for name, dataset in site.spec.datasets.items():
         note(f"{name}: reading")
         policy, table = site.spec.policy(name), None
-        if "data" in (parameters := folder.parameters(dataset)):
+        parameters = folder.parameters(dataset)
+        if "data" in parameters and _may_be_a_table(Path(parameters["data"])):
             question = {"parameters": parameters, "policy": policy.model_dump_json(by_alias=True)}
             answer = read_in_child("site_columns", question, f"data set {name} cannot be described")
             if isinstance(answer, str):
@@ -106,6 +112,18 @@ def describe(folder: SiteFolder, site: Site, note: Callable[[str], None]) -> Des
         modules=" ".join(sorted(modules)),
     )
     return Description(api_version=site.api_version, kind="SiteDescription", metadata=site.metadata, spec=spec)
+
+
+def _may_be_a_table(data: Path) -> bool:
+    """A folder is a table only if it has Parquet files. Other folders, such as those of images, have no columns."""
+    if not data.is_dir():
+        return True
+    for path in islice(data.rglob("*"), _EXAMINED_FILES):
+        if path.is_file():
+            with suppress(OSError), path.open("rb") as file:
+                if file.read(len(_PARQUET)) == _PARQUET:
+                    return True
+    return False
 
 
 def read_descriptions(folder: Path) -> dict[str, Description]:

@@ -7,6 +7,7 @@ withdrawals/ID.json     the withdrawal of an offer that the site has not seen
 decisions/KEY.json      the steward's last command
 progress/KEY.json       what `serve` has done about it
 progress/KEY.data       identifies the data that its learner has last read
+progress/KEY.content    a digest of the content of that data
 exceptions/DIGEST.json  the exception to rowSets that the steward has granted to an offer
 records.json            where the records of the data sets are
 gaps                    the gaps of confinement that `serve` has found

@@ -61,6 +61,20 @@ def test_a_new_export_is_read_and_the_steward_is_told_after_the_first_answer(sta
     assert ("its data changed" in stage.command("report")) == has_answered
 
 
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_an_identical_export_is_no_change(stage, is_folder):
+    (file := stage.root / "export" / "rows.txt").parent.mkdir()
+    file.write_text("1\n")
+    datasets = {"values": {"parameters": {"data": str(file.parent if is_folder else file)}}}
+    stage.edit(SITE, lambda spec: spec.update(confinement="Disabled", datasets=datasets))
+    stage.settle()
+    train(stage)
+    for content, events in (("1\n", []), ("2\n", [("dataChanged", "one")])):
+        (stage.root / "new").write_text(content)
+        (stage.root / "new").replace(file)
+        assert told(stage, "dataChanged") == events
+
+
 def allow(stage, columns):
     stage.edit(SITE, lambda spec: spec["datasets"]["values"].update(policy={"table": {"columns": columns}}))
 
@@ -75,7 +89,7 @@ def train_on_table(stage, columns):
 @pytest.mark.parametrize("columns", [["age", "ill"], ["id", "age", "ill", "absent"]])
 def test_an_upgrade_stops_a_study_only_if_its_copy_lacks_columns(stage, columns):
     train_on_table(stage, columns)
-    for name in ("one.columns", "one.data"):  # Release 0.4.0 wrote neither.
+    for name in ("one.columns", "one.data", "one.content"):  # Release 0.4.0 wrote none of them.
         (stage.folder.root / "progress" / name).unlink()
     stage.restart()
     is_whole = "id" in columns

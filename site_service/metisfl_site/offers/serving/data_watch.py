@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import os
+import stat
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -23,6 +24,9 @@ _QUIET_SECONDS = 5.0
 """How long changed data must stay the same before a learner reads it, so that an export is complete."""
 
 _MAX_ENTRIES = 10_000
+_MAX_COMPARED_BYTES = 1 << 30
+"""The content of larger data is not compared, because the service does nothing else while it reads."""
+
 _PAUSE_FACTOR = 50
 """After a folder was listed, the next listing waits this many times as long as that took."""
 
@@ -57,14 +61,20 @@ class DataWatch:
 
     def compare(self, site: Site, study: Study) -> None:
         """Tell the steward if the study has answered from other data than it gets now, and remember the present data.
-        Raises OfferError and OSError."""
+        An export with the same content is not a change. Raises OfferError and OSError."""
         file = self._folder.root / "progress" / f"{study.key}.data"
+        content_file = self._folder.root / "progress" / f"{study.key}.content"
         now = self.identity(site, study).encode()
         before = file.read_bytes() if file.exists() else now
-        if now != before and has_answered(self._folder.workplace(study.key) / "state"):
+        if (now == before and content_file.exists()) or self.is_changing(site, study):
+            return
+        path = self._path(site, study)
+        content = b"" if path is None else _content(path).encode()
+        is_identical = bool(content) and content_file.exists() and content_file.read_bytes() == content
+        if now != before and not is_identical and has_answered(self._folder.workplace(study.key) / "state"):
             self.tell(study)
-        if now != before or not file.exists():
-            write_private(file, now)
+        write_private(content_file, content)
+        write_private(file, now)
 
     def tell(self, study: Study) -> None:
         """Raises OfferError and OSError."""
@@ -90,14 +100,36 @@ class DataWatch:
         return seen
 
 
-def _identity(data: Path) -> str:
-    """A digest of the inode, size and time of a file, or of the first entries of a folder, level by level."""
-    paths, found = [data], []
+def _entries(data: Path) -> dict[Path, os.stat_result]:
+    """Return a file, or a folder and its first entries, level by level."""
+    paths = [data]
+    found = {}
     for path in paths:
         with suppress(OSError):
-            status = path.stat()
-            found.append((status.st_ino, status.st_size, status.st_mtime_ns))
+            found[path] = path.stat()
             if path.is_dir():
                 with os.scandir(path) as entries:
                     paths.extend(map(Path, islice(entries, _MAX_ENTRIES - len(paths))))
-    return hashlib.sha256(repr(sorted(found)).encode()).hexdigest() if found else ""
+    return found
+
+
+def _identity(data: Path) -> str:
+    """Return a digest of the inodes, sizes and times of the entries, or an empty text if there are none."""
+    found = sorted((status.st_ino, status.st_size, status.st_mtime_ns) for status in _entries(data).values())
+    return hashlib.sha256(repr(found).encode()).hexdigest() if found else ""
+
+
+def _content(data: Path) -> str:
+    """Return a digest of the names and the content of all files, or an empty text if they cannot all be read."""
+    entries = _entries(data)
+    files = sorted(path for path, status in entries.items() if stat.S_ISREG(status.st_mode))
+    if not files or len(entries) >= _MAX_ENTRIES or sum(entries[path].st_size for path in files) > _MAX_COMPARED_BYTES:
+        return ""
+    digest = hashlib.sha256()
+    try:
+        for path in files:
+            with path.open("rb") as file:
+                digest.update(os.fsencode(path.relative_to(data)) + hashlib.file_digest(file, "sha256").digest())
+    except OSError:
+        return ""
+    return digest.hexdigest()

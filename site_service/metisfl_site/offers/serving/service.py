@@ -199,8 +199,9 @@ class Service:
         """Stop a learner whose data has changed, so that the next one reads the data as it is."""
         study = running.study
         if self._data.can_be_written(self._site, study):
-            self._data.tell(study)
-            self._learners[study.key] = running._replace(data=self._data.identity(self._site, study))
+            if not self._data.is_changing(self._site, study):
+                self._data.compare(self._site, study)
+                self._learners[study.key] = running._replace(data=self._data.identity(self._site, study))
         else:
             _log.info("%s: its data has changed, so its learner is started again", study.key)
             running.learner.stop()
