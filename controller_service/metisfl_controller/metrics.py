@@ -56,7 +56,8 @@ class ControllerMetrics:
         )
         self.round_deadline = Gauge(
             "metisfl_round_deadline_timestamp_seconds",
-            "Start of the open round plus roundDeadlineSeconds, in seconds since the epoch; 0 if none is open",
+            "Start of the open round, or end of its wait for sites, plus roundDeadlineSeconds, in seconds since the "
+            "epoch; 0 if none is open",
             ("federation",),
             registry=of_rounds,
         ).labels(**labels)
@@ -76,6 +77,9 @@ class ControllerMetrics:
             "Learners that train, by state: desired (expected), connected (with an open task stream), ready (able to "
             "take tasks), participating (in the current round)",
             "state",
+        )
+        self._awaited_sites = gauge(
+            "metisfl_awaited_sites", "Absent learners of an external group that training is waiting for", "group"
         )
         transferred = counter(
             "metisfl_transfer_bytes",
@@ -136,6 +140,12 @@ class ControllerMetrics:
 
     def learners(self, state: str, count: int) -> None:
         self._learners.labels(self._federation, state).set(count)
+
+    def awaited_sites(self, counts: Mapping[str, int]) -> None:
+        """`counts`: by group. Other groups lose their series."""
+        self._awaited_sites.clear()
+        for group, count in counts.items():
+            self._awaited_sites.labels(self._federation, group).set(count)
 
     def evaluators(self, state: str, count: int) -> None:
         self._evaluators.labels(self._federation, state).set(count)

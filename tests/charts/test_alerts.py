@@ -70,6 +70,7 @@ HEALTHY = {
     f"metisfl_operator_watch_lag_seconds{{{OPERATOR}}}": "0x200",
     f'metisfl_operator_reconciles_total{{{OPERATOR}, result="error"}}': "3x200",
     f'metisfl_learners{{{FEDERATION}, state="participating"}}': "4x200",
+    f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "0x200",
     f"metisfl_rounds_committed_total{{{FEDERATION}}}": "0+1x200",
     f'metisfl_uploads_total{{{FEDERATION}, outcome="rejected"}}': "2x200",
     f'metisfl_output_uploads_total{{{FEDERATION}, outcome="failed"}}': "5x200",
@@ -120,6 +121,12 @@ FAULTS: dict[str, tuple[dict[str, str], str, dict[str, str], str]] = {
         "16m",
         OF_CONDITION,
         f"{DESCRIBE} lists the learners and their problems.",
+    ),
+    "MetisflSiteAwaited": (
+        {f'metisfl_awaited_sites{{{FEDERATION}, group="west"}}': "0x9 1x200"},
+        "26m",
+        OF_FEDERATION | {"group": "west"},
+        "team-a/digits is waiting for the site west.",
     ),
     "MetisflRoundsStalled": (
         {f"metisfl_rounds_committed_total{{{FEDERATION}}}": "7x200"},

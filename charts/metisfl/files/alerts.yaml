@@ -75,6 +75,14 @@ groups:
         annotations:
           summary: Learners are missing
           description: "`metisfl describe {{ $labels.federation }} -n {{ $labels.federation_namespace }}` lists the learners and their problems."
+      - alert: MetisflSiteAwaited
+        expr: >-
+          max by (namespace, federation, group) (metisfl_awaited_sites) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Training waits for a site
+          description: "{{ $labels.namespace }}/{{ $labels.federation }} is waiting for the site {{ $labels.group }}."
       - alert: MetisflRoundsStalled
         expr: >-
           count_over_time((max by (namespace, federation) (metisfl_learners{state="participating"}) > 0)[125m:1m]) > 120

@@ -187,7 +187,7 @@ class Conductor:
         metrics to spec.tracking, or if that takes too long."""
         number = incarnation(committed.incarnation, clock())
         self.machine = Machine(
-            plan or Plan.of(federation.spec, configuration.plan.room),
+            plan or self._newest_plan(),
             uid,
             number,
             resumed,
@@ -215,6 +215,10 @@ class Conductor:
     def sums(self) -> Analyses | Statistics | None:
         """What asks questions on the learners' Sums calls."""
         return self.analyses or self.statistics
+
+    def _newest_plan(self) -> Plan:
+        configuration = self.configuration
+        return Plan.of(configuration.federation.spec, configuration.plan.room, self.committed.members.departed)
 
     def _rule_of(self, encoding: Encoding) -> Rule:
         spec = self.federation.spec
@@ -356,7 +360,7 @@ class Conductor:
         spec = configuration.federation.spec
         self.registry.amend(spec, configuration.plan)
         self._background.start(self.privacy.divide(self.registry.sources))
-        self._handle(m.PlanChanged(Plan.of(spec, configuration.plan.room)))
+        self._handle(m.PlanChanged(self._newest_plan()))
         self.connections.end_removed()
         self._trackers.amend(configuration.federation)
         self.delivery.notify()
@@ -417,7 +421,7 @@ class Conductor:
     def _handle(self, event: m.Event) -> None:
         self.monitor.observe(event)
         if isinstance(event, m.LearnerReady | m.LearnerLost) and self.machine.phase is not Phase.ENDED:
-            self.monitor.note_member(event)
+            self._note_member(event)
         before = self.machine.phase, self.machine.version
         for command in self.machine.handle(event, self.clock()):
             self._execute(command)
@@ -426,6 +430,14 @@ class Conductor:
             self.validator.phase_changed()
             self.served.keep(self.machine.versions)
             self.unrounded.keep(self.machine.versions)
+
+    def _note_member(self, event: m.LearnerReady | m.LearnerLost) -> None:
+        """The plan changes when a site leaves for good, and when it joins again."""
+        members = self.committed.members
+        had_left = members.get(event.learner).has_left
+        self.monitor.note_member(event)
+        if members.get(event.learner).has_left != had_left:
+            self._handle(m.PlanChanged(self._newest_plan()))
 
     def _execute(self, command: m.Command) -> None:
         match command:
@@ -436,11 +448,14 @@ class Conductor:
             case m.Wait(learner, reason):
                 self.connections.send(learner, pb.Task(kind=pb.TASK_KIND_WAIT, reason=reason))
             case m.PlanAdopted():
+                # The plan also changes when a site leaves.
+                if self.federation is not self.configuration.federation:
+                    digest = self.configuration.digest
+                    self._log.info("the changed spec is now in effect", extra={"configuration": digest})
                 self.federation = self.configuration.federation
                 self.committed.store.keep_versions = self.federation.spec.controller.keep_versions
                 self.committed.store.best_by = self.federation.spec.best
                 self._background.start(self.committed.find_best())
-                self._log.info("the changed spec is now in effect", extra={"configuration": self.configuration.digest})
                 self.connections.require_capabilities(required_capabilities(self.federation.spec))
                 self.connections.renew_outdated()
             case m.AdoptInitialModel(task):

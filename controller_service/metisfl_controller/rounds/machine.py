@@ -15,7 +15,7 @@ protocol of the federation, and `evaluation`. `sources` decides when a round is 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl.extensions.loading import ExtensionError
@@ -23,6 +23,7 @@ from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
 from metisfl_controller.rounds.bookkeeping.participation import Participant
 from metisfl_controller.rounds.bookkeeping.selector import Selector
+from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.bookkeeping.termination import Termination
 from metisfl_controller.rounds.evaluation.evaluators import Evaluators
 from metisfl_controller.rounds.evaluation.final import FinalEvaluation
@@ -69,7 +70,12 @@ class Machine:
         """Time since the first round began, without that in which the run was paused, ended or had no controller."""
         self._out: list[m.Command] = []
         self._learners = Learners(
-            federation, incarnation, resumed.version, self._out.append, Selector(plan.selection, resumed.learners)
+            federation,
+            incarnation,
+            resumed.version,
+            self._out.append,
+            Selector(plan.selection, resumed.learners),
+            Sites(plan, resumed.learners),
         )
         self._gathering = Gathering(self._learners, plan)
         self._initial = InitialModel(self._learners, plan.round_deadline)
@@ -116,6 +122,17 @@ class Machine:
         return self._source.why_idle if self.phase is Phase.BETWEEN else ""
 
     @property
+    def awaited(self) -> Sequence[str]:
+        """The absent sites that the current round or the next one is waiting for."""
+        if self.phase is Phase.BETWEEN and not (self.paused or self._gathering.enough):
+            return self._learners.sites.awaited()
+        return self._awaited_by_round
+
+    @property
+    def _awaited_by_round(self) -> Sequence[str]:
+        return self._training.awaited if self.phase in (Phase.TRAINING, Phase.CLOSING) else ()
+
+    @property
     def participants(self) -> Mapping[str, Participant]:
         """The participants of the current round."""
         return self._training.participants
@@ -133,6 +150,7 @@ class Machine:
             self.active_seconds += now - self._now
         self._now = now
         self._learners.selector.observe(event)
+        self._learners.sites.observe(event)
         if self.phase is not Phase.ENDED:
             self.evaluators.handle(event)
             try:
@@ -207,7 +225,7 @@ class Machine:
             case m.PlanChanged(plan):
                 self._next_plan = plan
                 # Also during a round, which would otherwise wait for learners that were removed by scaling down.
-                self._training.update_members(plan.is_member, self._now)
+                self._training.update_members(plan.may_return, self._now)
             case m.Paused(paused):
                 self.paused = paused
             case m.Stopped():
@@ -393,8 +411,9 @@ class Machine:
         return self.validation.present if self.plan.validating else self.ready
 
     def _watch_ready_learners(self) -> None:
-        watched = self.phase in _NEEDS_LEARNERS
-        if watched and (conclusion := self.termination.by_ready_learners(self._members, self._now)):
+        awaited = self._awaited_by_round
+        watched = self.phase in _NEEDS_LEARNERS or awaited
+        if watched and (conclusion := self.termination.by_ready_learners(self._members, self._now, awaited)):
             self._end(conclusion)
 
     # ---- the end

@@ -41,6 +41,13 @@ class LearnerLost:
 
 
 @dataclass(frozen=True)
+class LearnerDisconnected:
+    """A learner's task stream has closed. It stays ready until its lease ends, because it usually returns at once."""
+
+    learner: str
+
+
+@dataclass(frozen=True)
 class InitialModelVerified:
     """The initial weights have arrived. They are complete and finite."""
 
@@ -199,6 +206,7 @@ class Tick:
 Event = (
     LearnerReady
     | LearnerLost
+    | LearnerDisconnected
     | InitialModelVerified
     | InitialModelUnusable
     | UpdateVerified

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import sys
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
@@ -105,15 +106,27 @@ class Plan:
     external_groups: frozenset[str] = frozenset()
     """The groups whose learners run at sites, which may be away for a long time."""
 
+    departed: frozenset[str] = frozenset()
+    """Learners whose sites have left for good. Nothing waits for them, unless they join again."""
+
     gather_grace: float = 15.0
     """How long the first start waits for further learners after `min_learners` are ready, so that version 0 does not
     depend on which pod starts first."""
 
     @classmethod
-    def of(cls, spec: FederationSpec, room: Callable[[str], float] = lambda _: math.inf) -> Plan:
+    def of(
+        cls,
+        spec: FederationSpec,
+        room: Callable[[str], float] = lambda _: math.inf,
+        departed: frozenset[str] = frozenset(),
+    ) -> Plan:
         """`room`: maximum number of learners in a group for which there are partitions of the data. Nothing waits for
         more."""
-        awaited = {group.name: int(min(group.awaited, room(group.name))) for group in spec.training_groups}
+        gone = Counter(learner.rpartition("-")[0] for learner in departed)
+        awaited = {
+            group.name: int(min(group.awaited, room(group.name), max(0, group.size - gone[group.name])))
+            for group in spec.training_groups
+        }
         protocol, termination = spec.protocol, spec.termination
         member, synchronous = protocol.member, protocol.synchronous_or_default
         selection = selection_of(spec.selection)
@@ -160,6 +173,7 @@ class Plan:
             group_sizes={group.name: int(min(group.size, room(group.name))) for group in spec.training_groups},
             revoked=frozenset(spec.security.revoked),
             external_groups=frozenset(group.name for group in spec.training_groups if group.external),
+            departed=departed,
             max_duration=termination.max_duration_seconds,
             max_active=termination.max_active_seconds,
             target=_target(termination.target_metric),
@@ -185,6 +199,7 @@ class Plan:
             on_request=True,
             max_rounds=sys.maxsize,
             max_attempts=1,
+            external_groups=frozenset(),
             max_duration=None,
             max_active=None,
             target=None,
@@ -208,6 +223,14 @@ class Plan:
             return learner not in self.revoked
         group, _, ordinal = learner.rpartition("-")
         return learner not in self.revoked and int(ordinal) < self.group_sizes.get(group, 0)
+
+    def is_site(self, learner: str) -> bool:
+        """Whether a learner is a member of an external group."""
+        return learner.rpartition("-")[0] in self.external_groups and self.is_member(learner)
+
+    def may_return(self, learner: str) -> bool:
+        """Whether a learner that is not connected is still expected."""
+        return self.is_member(learner) and learner not in self.departed
 
     def evaluates(self, version: int) -> bool:
         """Whether learners evaluate this version when they download it to train on."""

@@ -60,7 +60,7 @@ _STATES = {
     Phase.EVALUATING: FederationState.EVALUATING,
     Phase.ENDED: FederationState.EVALUATING,  # for the moment until the outcome is durable
 }
-_DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED, LearnerState.LEFT)
+_DECISIONS = (LearnerState.PAUSED, LearnerState.DECLINED)
 _MAX_NAMES = 5
 _MAX_CURVES = 8
 
@@ -128,6 +128,7 @@ def federation_document(
         bytes_received=conductor.metrics.bytes_received,
         warnings=list(committed.warnings),
         not_joined=_not_joined(conductor),
+        awaited=list(machine.awaited),
         start_time=_time(machine.started_at),
         completion_time=_time(outcome.completed_at) if outcome else None,
     )
@@ -173,8 +174,10 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
         told = f"no round begins after round {machine.version} until the run is resumed"
         return FederationState.TRAINING, RunReason.PAUSED, told
     if machine.phase in (Phase.GATHERING, Phase.BETWEEN):
-        told = f"{len(machine.ready)} of at least {machine.plan.min_learners} learners are ready{_away(conductor)}"
-        return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, told
+        told = f"{len(machine.ready)} of at least {machine.plan.min_learners} learners are ready"
+        return _waiting(conductor, told)
+    if machine.round is not None and machine.awaited:
+        return _waiting(conductor, f"{conductor.federation.spec.protocol.type.unit} {machine.round.number} is on hold")
     if machine.phase is Phase.CLOSING and conductor.transport.scheme.facts.learners_merge and machine.round is not None:
         who = f"{machine.round.merger} is merging" if machine.round.merger else "waiting for a learner that may merge"
         return FederationState.TRAINING, "", f"round {machine.round.number}: {who}"
@@ -184,14 +187,24 @@ def _state(conductor: Conductor) -> tuple[FederationState, str, str]:
     return _STATES[machine.phase], "", machine.termination.remark
 
 
+def _waiting(conductor: Conductor, why: str) -> tuple[FederationState, str, str]:
+    """The state of a federation that has too few learners, with the sites that it expects back."""
+    members = conductor.committed.members
+    if expected := [name for name in conductor.machine.awaited if not members.get(name).has_left]:
+        why += f"; waiting for {listed(expected, _MAX_NAMES)}"
+    return FederationState.WAITING_FOR_LEARNERS, RunReason.LEARNERS_MISSING, why + _away(conductor)
+
+
 def _away(conductor: Conductor) -> str:
     """What to add to the message of a federation that waits, if sites have decided not to take part."""
     external = {group.name for group in conductor.federation.spec.training_groups if group.external}
-    away = sorted(
-        f"{learner.id} has {learner.departure.lower()}"
+    decisions = {
+        learner.id: learner.departure
         for learner in conductor.registry.learners.values()
         if learner.group in external and learner.departure in _DECISIONS
-    )
+    }
+    decisions |= dict.fromkeys(conductor.committed.members.departed, LearnerState.LEFT)
+    away = [f"{name} has {decision.lower()}" for name, decision in sorted(decisions.items())]
     return f"; {listed(away, _MAX_NAMES)}; selection.minLearners and the quorum set how many are needed" if away else ""
 
 
@@ -292,7 +305,7 @@ def _round_progress(status: RoundStatus, conductor: Conductor) -> RoundProgress:
         contributions=status.contributions,
         quorum=status.quorum,
         started_at=_time(conductor.machine.started_at if secret else status.started_at),
-        deadline_at=None if secret else _time(status.deadline_at),
+        deadline_at=None if secret or conductor.machine.awaited else _time(status.deadline_at),
         merger=status.merger or None,
     )
 

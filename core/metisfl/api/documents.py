@@ -171,7 +171,9 @@ class RoundProgress(_Document):
         default=0, description="Minimum number of updates that the round needs; with Asynchronous, the buffer size"
     )
     started_at: datetime = Field(description="When the round began")
-    deadline_at: datetime | None = Field(default=None, description="Deadline of the current attempt")
+    deadline_at: datetime | None = Field(
+        default=None, description="Deadline of the current attempt, unless it waits for sites"
+    )
     merger: str | None = Field(default=None, description="Swarm: the learner that is merging the updates")
 
 
@@ -330,6 +332,7 @@ class FederationDocument(_Document):
     )
     bytes_received: int = Field(default=0, description="Size of the models received from learners, likewise")
     not_joined: list[str] = Field(default=[], description="External groups of which no learner has joined yet")
+    awaited: list[str] = Field(default=[], description="Absent learners of external groups that training waits for")
     warnings: list[WarningDocument] = Field(default=[], description="Problems so far, oldest first")
     start_time: datetime | None = Field(default=None, description="When the first round began")
     completion_time: datetime | None = Field(default=None, description="When the federation completed or failed")

@@ -49,7 +49,7 @@ class SynchronousSpec(SpecModel):
     round_deadline_seconds: DeadlineSeconds = 600
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails."""
+    fails. The deadline does not run while the quorum needs external learners that are absent."""
 
     over_select: Annotated[int, Field(ge=0, le=10_000)] = 0
     """Number of learners to select in addition to those needed. The round closes as soon as the needed number of
@@ -85,7 +85,7 @@ class SemiSynchronousSpec(SpecModel):
     round_deadline_seconds: DeadlineSeconds = 600
     """Time limit for a round. At the deadline, the round closes if a quorum of updates has arrived. Otherwise it gets
     another attempt, with replacements for the missing learners if there are any. After three attempts the federation
-    fails."""
+    fails. The deadline does not run while the quorum needs external learners that are absent."""
 
 
 class StalenessSpec(SpecModel):

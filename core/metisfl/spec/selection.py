@@ -109,7 +109,7 @@ class SelectionSpec(SpecModel):
 
     min_learners: Annotated[int, Field(ge=1, le=100_000)] | None = None
     """Number of learners that must be ready before a round starts. By default, the quorum of a round with all
-    learners."""
+    learners, except for sites that have left for good."""
 
 
 _MEMBERS = {

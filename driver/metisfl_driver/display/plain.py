@@ -105,7 +105,9 @@ class PlainDisplay(QuietDisplay):
         remark = document.message if document.state is FederationState.TRAINING and not merging else ""
         if document.reason == RunReason.ANALYSING:
             remark = re.sub(r", step \d+", "", remark)  # One line for each analysis, of which a step may be short.
-        if document.state is FederationState.WAITING_FOR_LEARNERS and any(map(_is_paused, document.learners)):
+        if document.state is FederationState.WAITING_FOR_LEARNERS and (
+            document.awaited or any(map(_is_paused, document.learners))
+        ):
             remark = document.message
         if document.state is not self._state or remark not in ("", self._remark):
             self._state, self._remark = document.state, remark or self._remark

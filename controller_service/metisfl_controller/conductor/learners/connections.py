@@ -157,7 +157,9 @@ class Connections:
     def _lease_for(self, request: pb.JoinRequest) -> Learner:
         learner = self.registry.join(request.group, request.ordinal, request.framework[:63], self.clock())
         learner.wants_model = request.wants_model
-        self._end_stream(learner, StreamRefusedError(f"another process has joined as {learner.id}"))
+        if self.is_connected(learner):
+            self._end_stream(learner, StreamRefusedError(f"another process has joined as {learner.id}"))
+            self.handle(m.LearnerDisconnected(learner.id))
         self._note_activity(learner)
         return learner
 
@@ -284,6 +286,7 @@ class Connections:
         if self._streams.get(stream.learner.id) is stream:
             self._remove_stream(stream.learner)
             self.log.info("connection closed", extra={"learner": stream.learner.id})
+            self.handle(m.LearnerDisconnected(stream.learner.id))
 
     def leave(self, learner: Learner, error: str, reason: int = pb.LEAVE_REASON_UNSPECIFIED) -> None:
         """The learner leaves, because it was stopped or cannot take part."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Mapping
 
 from metisfl_controller.conductor.learners.connections import Connections
@@ -16,7 +17,9 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
     """If the federation has `ended`, no learners are expected and none have work."""
     registry, newest = connections.registry, machine.version or 0
     metrics.round.set(machine.round.number if machine.round else newest)
-    metrics.round_deadline.set(machine.round.started_at + machine.plan.round_deadline if machine.round else 0)
+    metrics.round_deadline.set(_first_deadline(machine))
+    awaited = Counter(learner.rpartition("-")[0] for learner in machine.awaited)
+    metrics.awaited_sites({group: awaited[group] for group in machine.plan.external_groups})
     metrics.model_version.set(newest)
     metrics.learners("desired", 0 if ended else registry.desired)
     metrics.learners("connected", connections.connected(evaluators=False))
@@ -26,6 +29,14 @@ def update_gauges(metrics: ControllerMetrics, machine: Machine, connections: Con
     metrics.evaluators("connected", connections.connected(evaluators=True))
     working = sum(each.task is not None for each in machine.evaluators.present.values())
     metrics.evaluators("working", 0 if ended else working)
+
+
+def _first_deadline(machine: Machine) -> float:
+    """When the open round is overdue, not counting the time in which it has waited for sites; 0 if none is open."""
+    status = machine.round
+    if status is None:
+        return 0
+    return max(status.started_at, status.waited_until) + machine.plan.round_deadline
 
 
 def update_model_metrics(metrics: ControllerMetrics, committed: CommittedState) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Set
 from metisfl.api.warnings import WarningReason
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.selector import Selector
+from metisfl_controller.rounds.bookkeeping.sites import Sites
 from metisfl_controller.rounds.values.names import by_number as by_number
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 
@@ -22,8 +23,10 @@ class Learners:
         inherited: int | None,
         emit: Callable[[m.Command], None],
         selector: Selector,
+        sites: Sites,
     ) -> None:
         self.selector = selector
+        self.sites = sites
         self.ready: dict[str, m.LearnerReady] = {}
         """The state that each learner reported when it became ready, until it gets a task."""
         self._not_dismissed: set[str] = set()

@@ -58,9 +58,9 @@ class Termination:
         """Whether a time limit has been reached."""
         return self._duration.judge(started_at, now) or self._active.judge(active_seconds)
 
-    def by_ready_learners(self, ready: Collection[str], now: float) -> Conclusion | None:
+    def by_ready_learners(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
         """Whether there have been too few learners for too long. Call it at every step."""
-        return self._too_few.judge(ready, now)
+        return self._too_few.judge(ready, now, awaited)
 
     def observe(self, observed: Observed) -> Conclusion | None:
         """Whether the metrics end the federation. For each source, each version counts once, and only if it is newer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -32,6 +32,9 @@ class RoundStatus:
     deadline_at: float
     merger: str = ""
     """The learner that is aggregating the updates, if one is."""
+
+    waited_until: float = 0.0
+    """The last time at which it was waiting for absent sites."""
 
 
 @dataclass(frozen=True)
@@ -81,6 +84,10 @@ class Training(Protocol):
         """Participants of the current round; empty if there are no rounds."""
 
     @property
+    def awaited(self) -> Sequence[str]:
+        """The absent sites that the next version is waiting for. No deadline runs while there are any."""
+
+    @property
     def versions(self) -> Set[int]:
         """Earlier versions that running tasks refer to."""
 
@@ -100,8 +107,8 @@ class Training(Protocol):
     def lost(self, learner: str) -> None: ...
 
     def update_members(self, is_member: Callable[[str], bool], now: float) -> None:
-        """Stop waiting for lost learners that were removed from the federation or revoked, and wait again for those
-        that were added again."""
+        """Stop waiting for lost learners that were removed from the federation, were revoked or have left for good,
+        and wait again for those that were added again."""
 
     def expects(self, task: TaskId) -> bool:
         """Whether this task's result would count if it arrived now."""

@@ -305,6 +305,23 @@ def test_a_restarted_learner_that_is_needed_begins_the_round_again_at_once(step:
     assert f.now - died[0] <= 10.0, "two ticks, of a deadline of 100 s"
 
 
+@pytest.mark.parametrize("step", [m.Dispatch, masks.SendRoster, masks.PassShares, masks.AskForShares])
+@pytest.mark.parametrize("min_contributors", [3, 4])
+def test_rounds_wait_for_a_site_that_goes_away_at_any_step(step: type, min_contributors: int) -> None:
+    def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
+        if isinstance(command, step) and site.name == "a-1" and f.version == 1 and f.away and site.alive:
+            f.dies(site)
+
+    plan = {"external_groups": frozenset({"a"}), "max_attempts": 3, "min_learners": 4}
+    f = Simulation(4, fault, min_contributors=min_contributors, quorum_percent=100, plan=plan, away={"a-1"})
+    while f.now < 20 * 100.0:
+        f.step()
+    assert (f.end, list(f.machine.awaited)) == (None, ["a-1"])
+    f.away = set()
+    assert f.run().complete
+    assert [len(commit.contributors) for commit in f.commits] == [4] * ROUNDS
+
+
 def test_a_learner_that_never_gets_through_the_exchange_of_keys_ends_the_round_by_its_deadlines() -> None:
     def fault(f: Simulation, site: SimulatedLearner, command: Any) -> None:
         if isinstance(command, masks.PassShares) and site.name == "a-0":

@@ -95,6 +95,15 @@ def test_the_round_waits_for_a_learner_of_the_merge_groups():
     assert "b-0: it was lost" in f.end.message
 
 
+def test_the_wait_for_a_site_that_may_merge_has_no_deadline():
+    f = SwarmScript(frozenset({"b"}), quorum_percent=50, external_groups=frozenset({"b"}))
+    f.lost("b-0")
+    f.uploads("a-0", "a-1")
+    assert f.after(100 * SECONDS) == []
+    assert f.machine.awaited == ["b-0"]
+    assert f.ready("b-0")[-1] == "b-0 merges a-0 a-1"
+
+
 def test_the_run_fails_with_its_last_version_when_all_attempts_are_used():
     f = SwarmScript()
     f.finish(f.merger())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -38,6 +39,13 @@ class Quorum:
 
 
 NO_QUORUM = Quorum(frozenset(), 0)
+
+
+def _patience(plan: Plan, missing: Set[str]) -> float:
+    """How long to wait for contributors, in seconds. Sites are awaited without a limit, as in a round of training."""
+    if all(plan.is_site(learner) and plan.may_return(learner) for learner in missing):
+        return math.inf
+    return MAX_ATTEMPTS * plan.round_deadline
 
 
 @dataclass(eq=False)
@@ -152,7 +160,7 @@ class SumRounds:
                 patience = plan.gather_grace if len(present) < expected else 0.0
                 if now - enough_at >= (max(patience, plan.round_deadline) if joined - present else patience):
                     return present
-            elif eligible is not None and now - began > MAX_ATTEMPTS * plan.round_deadline:
+            elif eligible is not None and now - began > _patience(plan, eligible - present):
                 missing = ", ".join(by_number(eligible - present))
                 raise SumError(f"learners that answered an earlier query have not returned: {missing}")
             else:

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from metisfl.api.reasons import RunReason
+from metisfl.text import listed
 from metisfl_controller.rounds.policies.termination.conclusion import Conclusion
 from metisfl_controller.rounds.values.names import by_number
 
@@ -20,15 +21,19 @@ class TooFewLearners:
     """None: no limit."""
     _since: float | None = None
 
-    def judge(self, ready: Collection[str], now: float) -> Conclusion | None:
-        """Call it at every step. `ready`: the learners that are connected and can work."""
-        if self.seconds is None or len(ready) >= self.minimum:
+    def judge(self, ready: Collection[str], now: float, awaited: Collection[str] = ()) -> Conclusion | None:
+        """Call it at every step. `ready`: the learners that are connected and can work. `awaited`: the absent sites
+        that an open round is waiting for."""
+        if self.seconds is None or (len(ready) >= self.minimum and not awaited):
             self._since = None
             return None
         if self._since is None:
             self._since = now
         if now - self._since < self.seconds:
             return None
+        if awaited:
+            message = f"for {self.seconds:g} seconds too few sites were there; missing: {listed(awaited)}"
+            return Conclusion(RunReason.TOO_FEW_LEARNERS, message, complete=False)
         there = f": {', '.join(by_number(ready))}" if ready else ""
         return Conclusion(
             RunReason.TOO_FEW_LEARNERS,

@@ -14,7 +14,7 @@ being written. So a fast learner never waits for others, and can have several up
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 
 from metisfl.api.reasons import RunReason
 from metisfl_controller.rounds import messages as m
@@ -94,6 +94,12 @@ class BufferTraining:
         return {}
 
     @property
+    def awaited(self) -> Sequence[str]:
+        sites = self._learners.sites
+        is_anybody_connected = len(self._learners.ready) > len(sites.disconnected)
+        return () if is_anybody_connected else sites.awaited()
+
+    @property
     def versions(self) -> Set[int]:
         evaluated = set() if self._evaluations.version is None else {self._evaluations.version}
         return evaluated | self._running.versions
@@ -152,7 +158,9 @@ class BufferTraining:
         if all_failed and self._newest == 0 and not self._arrivals.buffer:
             why = failures_in_words(self._failed)
             return GiveUp(RunReason.LEARNERS_FAILED, f"every learner failed before any update had arrived: {why}")
-        if now >= self._deadline_at or all_failed:
+        if self.awaited:
+            self._restart_deadline(now)
+        elif now >= self._deadline_at or all_failed:
             if self._attempt >= self._plan.max_attempts:
                 return GiveUp(RunReason.NO_UPDATES, self._no_updates_message)
             attempt = self._attempt + 1

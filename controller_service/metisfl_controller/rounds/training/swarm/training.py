@@ -6,7 +6,7 @@ controller asks the learners for their updates again, as in any round that was n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from metisfl.api.reasons import RunReason
@@ -54,6 +54,13 @@ class SwarmTraining(RoundTraining):
         return replace(status, merger=self._merge.learner if self._merge else "", deadline_at=self._deadline_at)
 
     @property
+    def awaited(self) -> Sequence[str]:
+        """While nobody has the turn to merge, the absent sites that could take it."""
+        if not self._closing or self._merge is not None:
+            return super().awaited
+        return list(filter(self._plan.merging.allows, self._learners.sites.awaited()))
+
+    @property
     def closing(self) -> bool:
         return self._closing
 
@@ -95,7 +102,8 @@ class SwarmTraining(RoundTraining):
         merger = self._turns.next(closed.number, candidates, set(closed.having(Standing.DONE)))
         if merger is None and not candidates:
             self._last_failure = self._last_failure or "no learner that may merge is connected"
-            self._deadline_at = self._deadline_at or now + self._plan.merging.deadline
+            if self._deadline_at is None or self.awaited:
+                self._deadline_at = now + self._plan.merging.deadline
             if now < self._deadline_at:
                 return None
         if merger is None:

@@ -3,7 +3,7 @@ closes."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.bookkeeping.learners import Learners, by_number
@@ -11,6 +11,7 @@ from metisfl_controller.rounds.bookkeeping.participation import OpenRound, Parti
 from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.rounds.training.interface import RoundStatus, SettledEvaluation, Step
 from metisfl_controller.rounds.training.synchronous.protocol import AskAgain, RoundProtocol
+from metisfl_controller.rounds.training.synchronous.site_wait import SiteWait
 from metisfl_controller.rounds.values.evaluation import Evaluation, EvaluationReport
 from metisfl_controller.rounds.values.tasks import Kind, TaskId
 from metisfl_controller.rounds.values.training_report import TrainingReport
@@ -25,12 +26,13 @@ class RoundTraining:
         self.round: OpenRound | None = None
         """Set from its first task until it is committed or abandoned."""
         self._plan = plan
-        self._is_member: Callable[[str], bool] = plan.is_member
+        self._is_member: Callable[[str], bool] = plan.may_return
         self._protocol = protocol
         self._learners = learners
         self._emit = emit
         self._closed = True
         """No more learners can take part in the round."""
+        self._wait = SiteWait(learners)
         self._late: dict[str, TaskId] = {}
         """Tasks of the last round that were not finished when it closed. Their results count in the next round."""
 
@@ -48,7 +50,12 @@ class RoundTraining:
             quorum=self.round.quorum,
             started_at=self.round.started_at,
             deadline_at=self.round.deadline_at,
+            waited_until=self._wait.until,
         )
+
+    @property
+    def awaited(self) -> Sequence[str]:
+        return self._wait.awaited
 
     @property
     def participants(self) -> Mapping[str, Participant]:
@@ -87,6 +94,7 @@ class RoundTraining:
         chosen = self._choose(version + 1)
         self.round = self._open_round(version, set(chosen), reports, now)
         self._closed = False
+        self._wait = SiteWait(self._learners)
         self._emit(m.BeginRound(self.round.number))
         for learner in chosen:
             self._assign(self.round, learner)
@@ -107,11 +115,27 @@ class RoundTraining:
 
     def next_step(self, now: float, *, last: bool) -> Step | None:
         assert self._open is not None
-        step = self._protocol.next_step(self._open, self._eligible, now)
+        self._wait.update(self._open, self._plan, now)
+        if self._wait.awaited:
+            step = self._step_without_sites(self._open, now)
+        else:
+            step = self._protocol.next_step(self._open, self._eligible, now)
         if not isinstance(step, AskAgain):
             return step
         if not last:
+            self._wait.awaited = ()
             self._ask_again(self._open, now)
+        return None
+
+    def _step_without_sites(self, open_round: OpenRound, now: float) -> Step | AskAgain | None:
+        """The round waits for its absent sites, unless others can replace them. That is allowed after the last attempt,
+        too, because absent sites do not fail a round."""
+        if not self._wait.may_replace(open_round, now):
+            return None
+        idle = self._eligible - open_round.participants.keys()
+        done = open_round.having(Standing.DONE)
+        if idle and self._learners.selector.replacements(idle, open_round.number, 1, done):
+            return AskAgain()
         return None
 
     @property
