@@ -396,3 +396,7 @@ class WarningReason(StrEnum):
     BATCHES_DIFFER = "BatchesDiffer"
     """Simulation: the number of batches that train() reports differs from the number that was used to compute the
     simulated training time."""
+
+
+FINAL_REASONS = (WarningReason.MODEL_DIVERGED, WarningReason.EXAMPLES_LEFT_OUT)
+"""The warnings about the final version. They no longer apply when a run is continued."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from metisfl.api import WarningDocument
+from metisfl.api.warnings import FINAL_REASONS
 
 
 def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
@@ -16,6 +17,11 @@ def warning_lines(warnings: Iterable[WarningDocument]) -> list[str]:
         str(warning.model_copy(update={"learner": ", ".join(filter(None, sorted(names)))}))
         for warning, names in learners.items()
     ]
+
+
+def during_run(warnings: Iterable[WarningDocument]) -> list[WarningDocument]:
+    """The warnings to show while a run goes on. Those about the final version belong below its summary."""
+    return [each for each in warnings if each.reason not in FINAL_REASONS]
 
 
 def closing_lines(warnings: Sequence[WarningDocument], shown: Iterable[WarningDocument]) -> list[str]:

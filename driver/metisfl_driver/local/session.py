@@ -27,7 +27,7 @@ from metisfl.api.client import ControllerClient, read_token
 from metisfl.api.rounds import RoundLog, read_rounds
 from metisfl.api.statistics import StatisticsDocument
 from metisfl.api.transport import ControllerApiError, HttpTransport, Response, http_client
-from metisfl.display.warnings import NewWarnings
+from metisfl.display.warnings import NewWarnings, during_run
 from metisfl.encryption.downloads import decrypting
 from metisfl.encryption.errors import EncryptionError
 from metisfl.encryption.keys import ModelKey, ModelKeyError
@@ -208,7 +208,7 @@ class Session:
                 self._report_deliveries(document)
                 if document.state.final:
                     return
-                for line in self.warnings.lines([*document.warnings, *changes]):
+                for line in self.warnings.lines([*during_run(document.warnings), *changes]):
                     self._display.note(line)
                 if document.state is not FederationState.WAITING_FOR_LEARNERS:
                     waiting_since = None

@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Sequence
 
-from metisfl.api.warnings import WarningReason
+from metisfl.api.warnings import FINAL_REASONS, WarningReason
 from metisfl.metrics.calibration import AT_MOST
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.spec import FederationSpec
@@ -19,7 +19,7 @@ from metisfl.wire.limits import MAX_WARNINGS_PER_LEARNER, WARNING_REASON
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl_controller.aggregation.registry import rule_classes
 from metisfl_controller.conductor.monitoring.final_version.account import Account, Population, account_of
-from metisfl_controller.conductor.monitoring.final_version.review import FINAL_REASONS, FinalReview
+from metisfl_controller.conductor.monitoring.final_version.review import FinalReview
 from metisfl_controller.conductor.monitoring.setting_warnings import UnreadParameters, replaces_written_value
 from metisfl_controller.rounds import messages as m
 from metisfl_controller.rounds.plan import Plan

@@ -11,9 +11,6 @@ from metisfl_controller.rounds.plan import Plan
 from metisfl_controller.state.committed import CommittedState
 from metisfl_controller.state.records import RoundRecord
 
-FINAL_REASONS = (WarningReason.MODEL_DIVERGED, WarningReason.EXAMPLES_LEFT_OUT)
-"""These warnings no longer apply when a run is continued."""
-
 _UNUSABLE = (
     "the final model is probably unusable; check the learning rates, the noise and the learners' data, or use an "
     "earlier version"
