@@ -812,7 +812,8 @@ spec:
                       roundDeadlineSeconds:
                         description: 'Time limit for a round. At the deadline, the round closes if a quorum of updates has
                           arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
-                          are any. After three attempts the federation fails. Default: 600.'
+                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
+                          external learners that are absent. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
@@ -865,7 +866,8 @@ spec:
                       roundDeadlineSeconds:
                         description: 'Time limit for a round. At the deadline, the round closes if a quorum of updates has
                           arrived. Otherwise it gets another attempt, with replacements for the missing learners if there
-                          are any. After three attempts the federation fails. Default: 600.'
+                          are any. After three attempts the federation fails. The deadline does not run while the quorum needs
+                          external learners that are absent. Default: 600.'
                         maximum: 604800
                         minimum: 1
                         type: integer
@@ -1103,7 +1105,7 @@ spec:
                     minimum: 1
                     type: integer
                     description: Number of learners that must be ready before a round starts. By default, the quorum of a
-                      round with all learners.
+                      round with all learners, except for sites that have left for good.
                 type: object
                 default:
                   type: All
@@ -1612,9 +1614,9 @@ spec:
                     maximum: 31536000
                     minimum: 1
                     type: integer
-                    description: The federation fails if, for this many seconds, too few learners are ready to start a round.
-                      A round that is still open is then abandoned. By default, the federation waits for learners without
-                      a time limit.
+                    description: The federation fails if, for this many seconds, too few learners are ready to start a round,
+                      or an open round waits for absent sites. That round is then abandoned. By default, the federation waits
+                      without a time limit.
                 type: object
                 default:
                   maxRounds: 10

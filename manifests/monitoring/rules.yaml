@@ -92,6 +92,15 @@ spec:
       labels:
         namespace: '{{ $labels.federation_namespace }}'
         severity: warning
+    - alert: MetisflSiteAwaited
+      annotations:
+        description: '{{ $labels.namespace }}/{{ $labels.federation }} is waiting for the site {{ $labels.group }}.'
+        runbook_url: docs/operations/alerts.md#metisflsiteawaited
+        summary: Training waits for a site
+      expr: max by (namespace, federation, group) (metisfl_awaited_sites) > 0
+      for: 15m
+      labels:
+        severity: warning
     - alert: MetisflRoundsStalled
       annotations:
         description: '{{ $labels.namespace }}/{{ $labels.federation }} has finished no round for two hours, although learners
