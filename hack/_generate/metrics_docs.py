@@ -28,6 +28,7 @@ def registries() -> dict[str, CollectorRegistry]:
     controller = ControllerMetrics(CollectorRegistry(), "docs", logger("docs"))
     controller.learners("ready", 1)
     controller.evaluators("working", 1)
+    controller.awaited_sites({"hospital": 0})
     controller.privacy(1, 3, incomplete=False)
     controller.model_metric("accuracy", 0.5, "Learners")
     controller.learner_metrics("a-0", {"accuracy": 0.5})
