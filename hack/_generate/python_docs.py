@@ -21,6 +21,7 @@ MODULES = (
     "metisfl",
     "metisfl.extensions",
     "metisfl_learner",
+    "metisfl_learner.images",
     "metisfl_learner.partitioning",
     "metisfl_learner.pooling",
     "metisfl_learner.script",

@@ -130,6 +130,10 @@ class LearnerContext:
     shared_noise: bool = field(default=False, kw_only=True)
     """Whether each learner adds only a share of the noise for differential privacy: see `PrivateTraining.submit`."""
 
+    protects_updates: bool = field(default=False, kw_only=True)
+    """Whether masks, encryption or noise protect this learner's updates from the controller. They do not protect the
+    sums of pooled metrics."""
+
     private_metrics: bool = field(default=False, kw_only=True)
     """Whether noise is added to the metrics for differential privacy. `evaluate` must then return the sums of
     `PooledMetrics(["predictions"])`."""

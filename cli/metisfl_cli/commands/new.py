@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
-import unicodedata
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
@@ -13,7 +12,16 @@ import click
 from metisfl.entrypoints import KERAS_BACKEND
 from metisfl.host.extras import how_to_install, lacking
 from metisfl_cli.parameters import parameters_option
-from metisfl_cli.projects.template import DEFAULT_NAME, FRAMEWORKS, for_framework, for_images, for_table
+from metisfl_cli.projects.names import plain_name
+from metisfl_cli.projects.template import (
+    DEFAULT_NAME,
+    FRAMEWORKS,
+    TASKS,
+    Template,
+    for_framework,
+    for_images,
+    for_table,
+)
 
 
 @click.command(short_help="Write the files of a new federation.")
@@ -29,18 +37,27 @@ from metisfl_cli.projects.template import DEFAULT_NAME, FRAMEWORKS, for_framewor
     "--data",
     metavar="PATH",
     type=click.Path(path_type=Path, exists=True, resolve_path=True),
-    help="A folder with a subfolder of images for each class, or a CSV file or other table.  [default: generated data]",
+    multiple=True,
+    help="A folder with a subfolder of images for each class, or a CSV file or other table. Can be repeated, once for "
+    "each site.  [default: generated data]",
 )
 @click.option("--target", metavar="COLUMN", help="The column of the table to predict.")
+@click.option(
+    "--task",
+    type=click.Choice(list(TASKS)),
+    help="Whether the target holds classes or amounts.  [default: classes if it has words, or up to 20 whole numbers]",
+)
 @parameters_option
-def new(folder: Path, framework: str, data: Path | None, target: str | None, parameters: dict[str, str]) -> None:
+def new(
+    folder: Path, framework: str, data: Sequence[Path], target: str | None, task: str | None, parameters: dict[str, str]
+) -> None:
     """Create a small project in DIR that you can run without changes, and then adapt.
 
     learner.py has the model and loads the data, federation.yaml describes the federation, and predict.py uses the
     trained model. With --framework script, train.py replaces learner.py.
 
-    With --data, three learners divide your images or rows among them, and train a PyTorch model. The data is not
-    copied.
+    With --data, the project trains a PyTorch model on your images or rows. Three learners divide a single file or
+    folder among them. If you give several, each becomes a site. The data is not copied.
 
     \b
     Examples:
@@ -48,15 +65,9 @@ def new(folder: Path, framework: str, data: Path | None, target: str | None, par
       metisfl new my-federation --framework sklearn
       metisfl new flowers --data flower_photos
       metisfl new heart --data heart.csv --target disease -p table.missing.chol=0
+      metisfl new heart --data north.csv --data south.csv --target disease
     """
-    if data is not None and framework != "torch":
-        raise click.UsageError("--data writes a project for PyTorch; omit --data or --framework")
-    if data is not None and not data.is_dir():
-        template = for_table(data, target, parameters)
-    elif target or parameters:
-        raise click.UsageError("--target and -p describe a table; name its file with --data")
-    else:
-        template = for_framework(framework) if data is None else for_images(data)
+    template = _chosen_template(framework, data, target, task, parameters)
     texts = template.files(federation_name(folder))
     if present := [file for file in texts if (folder / file).exists()]:
         raise click.UsageError(f"{folder} already has a {present[0]}; choose another folder")
@@ -74,13 +85,29 @@ def new(folder: Path, framework: str, data: Path | None, target: str | None, par
     if not folder.samefile("."):
         click.echo(f"  cd {shlex.quote(str(folder))}")
     click.echo("  metisfl run . --output trained")
-    click.echo(f"  python predict.py {template.predict_arguments}")
+    for command in template.later_commands:
+        click.echo(f"  {command}")
+
+
+def _chosen_template(
+    framework: str, data: Sequence[Path], target: str | None, task: str | None, parameters: dict[str, str]
+) -> Template:
+    if data and framework != "torch":
+        raise click.UsageError("--data writes a project for PyTorch; omit --data or --framework")
+    if len(set(data)) < len(data):
+        raise click.UsageError("--data names the same path twice; give it once, and the learners divide it")
+    tables = [path for path in data if not path.is_dir()]
+    if 0 < len(tables) < len(data):
+        raise click.UsageError("--data must name only tables, or only folders of images")
+    if tables:
+        return for_table(tables, target, task, parameters)
+    if target or task or parameters:
+        raise click.UsageError("--target, --task and -p describe a table; name its file with --data")
+    return for_images(data) if data else for_framework(framework)
 
 
 def federation_name(folder: Path) -> str:
     """The folder's name, converted to a valid name for a federation."""
     from metisfl.spec.federation import MAX_NAME_LENGTH
 
-    plain = unicodedata.normalize("NFKD", folder.absolute().name.casefold()).encode("ascii", "ignore").decode()
-    name = re.sub(r"[^a-z0-9]+", "-", plain)[:MAX_NAME_LENGTH].strip("-")
-    return name or DEFAULT_NAME
+    return plain_name(folder.absolute().name, MAX_NAME_LENGTH) or DEFAULT_NAME

@@ -3,41 +3,64 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from metisfl.host.extras import TABLES
 from metisfl_cli.extras import require
 
+if TYPE_CHECKING:
+    from metisfl.spec.table import ColumnType
 
-def draft_table(
-    file: Path, target: str | None, parameters: Mapping[str, str], *, with_person: bool = False
-) -> dict[str, Any]:
+
+def draft_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> dict[str, Any]:
     """Returns the declaration, and prints notes on what the user should check. Raises click.ClickException."""
-    require("tables", *TABLES)
-    from pydantic import ValidationError
+    drafted = unchecked_draft(file, target, parameters, show_note)
+    check_draft(drafted, str(file))
+    return drafted
 
-    from metisfl.spec.table import TableSpec
+
+def unchecked_draft(
+    file: Path,
+    target: str | None,
+    parameters: Mapping[str, str],
+    note: Callable[[str], None],
+    *,
+    with_person: bool = False,
+    types: Mapping[str, ColumnType] | None = None,
+) -> dict[str, Any]:
+    """See `metisfl_learner.tables.draft`. Raises click.ClickException."""
+    require("tables", *TABLES)
     from metisfl_learner.tables.draft import draft
     from metisfl_learner.tables.errors import TableError
     from metisfl_learner.tables.options import FileOptions
 
     try:
         options = FileOptions().overridden_by(parameters)
-        drafted = draft(
-            file, target, options, lambda note: click.echo(f"Note: {note}", err=True), with_person=with_person
-        )
-        TableSpec.model_validate(drafted)
+        return draft(file, target, options, note, with_person=with_person, types=types)
     except TableError as error:
         raise click.ClickException(str(error)) from error
+
+
+def check_draft(drafted: Mapping[str, Any], source: str) -> None:
+    """Raises click.ClickException if this is no valid `spec.table`. `source` names the files."""
+    from pydantic import ValidationError
+
+    from metisfl.spec.table import TableSpec
+
+    try:
+        TableSpec.model_validate(drafted)
     except ValidationError as error:
         problem = error.errors()[0]
         where = ".".join(map(str, ("table", *problem["loc"])))
-        raise click.ClickException(f"{file} cannot be declared: {where}: {problem['msg']}") from error
-    return drafted
+        raise click.ClickException(f"{source} cannot be declared: {where}: {problem['msg']}") from error
+
+
+def show_note(note: str) -> None:
+    click.echo(f"Note: {note}", err=True)
 
 
 def table_yaml(drafted: Mapping[str, Any]) -> str:

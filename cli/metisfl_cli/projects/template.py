@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from metisfl.text import listed
-from metisfl_cli.projects.tables import draft_table, quoted, table_yaml
-
-if TYPE_CHECKING:
-    from numpy.typing import NDArray
+from metisfl_cli.projects.images import classes_in, folder_of_classes
+from metisfl_cli.projects.names import site_names
+from metisfl_cli.projects.tables import quoted, table_yaml
 
 FRAMEWORKS = ("jax", "keras", "script", "sklearn", "torch", "transformers")
+TASKS = {"classification": "Category", "regression": "Number"}
+"""The type of the target column for each task."""
+
 DEFAULT_NAME = "my-federation"
 """The name of the federation in the templates."""
 
 _TEMPLATES = Path(__file__).parent.parent / "templates"
-_TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
-_OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
+_EXPORT_BEST = "metisfl model export . trained --version best"
 
 
 @dataclass(frozen=True)
@@ -34,16 +34,19 @@ class Template:
     """The modules of `extra` that the project imports."""
 
     replacements: Mapping[str, str] = field(default_factory=dict)
-    predict_arguments: str = "trained"
+    later_commands: tuple[str, ...] = ("python predict.py trained",)
+    """How to use the model after the run."""
 
     def files(self, name: str) -> dict[str, str]:
         """The text of each file, for a federation of this name."""
         from metisfl.spec.reading.documents import yaml_text
 
         replacements = {f"name: {DEFAULT_NAME}": yaml_text({"name": name}).strip(), **self.replacements}
-        texts = {file.name: file.read_text(encoding="utf-8") for file in sorted((_TEMPLATES / self.folder).glob("*.*"))}
-        for old, new in replacements.items():
-            texts = {file: text.replace(old, new) for file, text in texts.items()}
+        # One pass, so that nothing is replaced within the user's own names.
+        placeholders = re.compile("|".join(map(re.escape, replacements)))
+        texts = {}
+        for file in sorted((_TEMPLATES / self.folder).glob("*.*")):
+            texts[file.name] = placeholders.sub(lambda found: replacements[found[0]], file.read_text(encoding="utf-8"))
         return texts
 
 
@@ -52,67 +55,62 @@ def for_framework(framework: str) -> Template:
     return Template(framework, extra, (extra,))
 
 
-def for_images(folder: Path) -> Template:
-    """Many data sets have the subfolders train and test, which must not become classes."""
-    subfolders = _subfolders(folder)
-    if len(subfolders) == 1 and _subfolders(subfolders[0]):
-        return for_images(subfolders[0])  # Archives often wrap their content in another folder.
-    is_divided = any(_OTHER_PART.search(each.name) for each in subfolders)
-    for each in subfolders:
-        # Among vehicles, train is a class.
-        if _TRAINING_PART.search(each.name) and (is_divided or len(_subfolders(each)) > 1):
-            click.echo(f"Note: only {each} is used, and a fifth of its images is held out", err=True)
-            return for_images(each)
-    if len(subfolders) < 2:
-        raise click.UsageError(f"{folder} must have one subfolder for each class, as in {folder / 'cat' / '1.jpg'}")
-    click.echo(f"classes: {listed(each.name for each in subfolders)}")
-    replacements = {"PARAMETERS": quoted({"data": str(folder)})}
-    return Template("images", "images", ("torch", "PIL"), replacements, "trained/best.safetensors IMAGE")
+def for_images(folders: Sequence[Path]) -> Template:
+    """`folders`: one for each site, or a single one that is divided."""
+    used = [folder_of_classes(folder) for folder in folders]
+    classes = classes_in(used)
+    click.echo(f"classes: {listed(classes)}")
+    lines = "".join(f"    {quoted(name)},\n" for name in classes)
+    replacements = {"CLASSES = []": f"CLASSES = [\n{lines}]", **_sites(site_names(folders), used, {})}
+    return Template(
+        "images", "images", ("torch", "PIL"), replacements, ("python predict.py trained IMAGE", _EXPORT_BEST)
+    )
 
 
-def for_table(file: Path, target: str | None, parameters: Mapping[str, str]) -> Template:
-    """`parameters`: how the file is written, such as `table.decimal`."""
-    drafted = draft_table(file, target, parameters, with_person=True)
+def for_table(files: Sequence[Path], target: str | None, task: str | None, parameters: Mapping[str, str]) -> Template:
+    """`files`: one for each site, or a single one that is divided. `task`: a key of TASKS, or None if the target's
+    values decide. `parameters`: how the files are written, such as `table.decimal`."""
+    from metisfl.spec.table import ColumnType
+    from metisfl_cli.projects.site_tables import check_rows, draft_for_sites
+
+    target_type = ColumnType(TASKS[task]) if task else None
+    drafted = draft_for_sites(files, target, target_type, parameters)
     columns = {column["name"]: column for column in drafted["columns"]}
     if target is None:
-        raise click.UsageError(f"name the column to predict with --target; {file.name} has {listed(columns, 30)}")
-    targets = _read_targets(file, drafted, parameters)
+        raise click.UsageError(f"name the column to predict with --target; {files[0].name} has {listed(columns, 30)}")
+    drafted = check_rows(files, drafted, parameters)
+    _show_task(columns[drafted["target"]], is_chosen=task is not None)
     replacements = {
-        "PARAMETERS": quoted({"data": str(file), **parameters}),
         "parameters={}": f"parameters={quoted(parameters)}",
         "  table: TABLE": table_yaml(drafted),
+        **_sites(site_names(files), files, parameters),
     }
-    if classes := columns[drafted["target"]].get("values"):
-        click.echo(f"classes: {listed(classes)}")
+    commands = ("python predict.py trained TABLE --output predictions.csv", _EXPORT_BEST)
+    return Template("table", "torch", ("torch",), replacements, commands)
+
+
+def _show_task(target: Mapping[str, Any], *, is_chosen: bool) -> None:
+    classes = target.get("values")
+    if classes:
+        line = f"task: classification of '{target['name']}'"
+        if not is_chosen and len(classes) > 2 and all(value.lstrip("-").isdecimal() for value in classes):
+            line += "; if its values are amounts, use --task regression"
+        click.echo(f"{line}\nclasses: {listed(classes)}")
     else:
-        replacements["DEVIATION = 0.0, 1.0"] = "DEVIATION = {}, {}".format(*_target_scale(targets))
-    kind = "classification" if classes else "regression"
-    return Template(kind, "torch", ("torch",), replacements, "trained/best.safetensors TABLE")
+        line = f"task: regression, which predicts '{target['name']}' as a number"
+        if not is_chosen:
+            line += "; if its values stand for classes, use --task classification"
+        click.echo(line)
 
 
-def _subfolders(folder: Path) -> list[Path]:
-    return sorted(each for each in folder.glob("[!.]*") if each.is_dir() and each.name != "__MACOSX")
-
-
-def _read_targets(file: Path, drafted: Mapping[str, Any], parameters: Mapping[str, str]) -> NDArray[Any]:
-    """Reads all columns as the learners will, so that no project is written whose table they refuse."""
-    from metisfl.spec.table import TableSpec
-    from metisfl_learner.tables.errors import TableError
-    from metisfl_learner.tables.options import FileOptions
-    from metisfl_learner.tables.reading import read_rows
-
-    columns = TableSpec.model_validate(drafted).columns
-    try:
-        rows = read_rows(file, columns, FileOptions().overridden_by(parameters), lambda note: None)
-    except TableError as error:
-        raise click.ClickException(str(error)) from error
-    return rows.columns[drafted["target"]]
-
-
-def _target_scale(values: NDArray[Any]) -> tuple[float, float]:
-    """The target's mean and standard deviation. They become part of the code, so they are rounded coarsely."""
-    import numpy as np
-
-    deviation = float(np.nanstd(values)) or 1.0
-    digits = -math.floor(math.log10(deviation))
-    return round(float(np.nanmean(values)), digits), round(deviation, digits)
+def _sites(names: Sequence[str], paths: Sequence[Path], parameters: Mapping[str, str]) -> dict[str, str]:
+    """The replacements that give the learners their data."""
+    if len(paths) == 1:
+        common = {"data": str(paths[0]), **parameters}
+        groups = ["    # Three learners divide the data among them.", "    - name: site", "      replicas: 3"]
+    else:
+        common = dict(parameters)
+        groups = ["    # Each site trains on all of its own data."]
+        for name, path in zip(names, paths, strict=True):
+            groups += [f"    - name: {quoted(name)}", f"      parameters: {quoted({'data': str(path)})}"]
+    return {"PARAMETERS": quoted(common), "learnerGroups: GROUPS": "\n".join(["learnerGroups:", *groups])}

@@ -185,7 +185,8 @@ class WarningReason(StrEnum):
     LOCAL_BASELINE_FAILED = "LocalBaselineFailed"
     """A learner's local baseline was not trained or evaluated, so the comparison with it is incomplete."""
     ROWS_DROPPED = "RowsDropped"
-    """Rows of a table without a value in the target column, or between stray quotation marks, are not used."""
+    """Rows of a table without a value in the target column, or between stray quotation marks, are not used. The
+    same holds for images in a format that Pillow cannot read."""
     VALUES_MISSING = "ValuesMissing"
     """More than half of the values in a column of a site's table are missing."""
     COLUMN_CONSTANT = "ColumnConstant"

@@ -54,13 +54,16 @@ class Preparation(BaseModel):
     """It is stored with its expressions, so that prediction derives the same columns."""
 
     numbers: dict[str, NumberPreparation]
+    target: NumberPreparation | None = None
+    """The scale of a numeric target, if it is known. Models can use it for their outputs. Targets are not scaled."""
 
     @classmethod
     def of(cls, table: TableSpec, statistics: StatisticsDocument | None) -> Self:
         """Raises ValueError if the scaling needs statistics that a column does not have."""
         known = {column.name: column for column in statistics.columns} if statistics else {}
         numbers = (column for column in table.inputs if column.is_number)
-        return cls(table=table, numbers={each.name: _of_number(each, table, known.get(each.name)) for each in numbers})
+        prepared = {each.name: _of_number(each, table, known.get(each.name)) for each in numbers}
+        return cls(table=table, numbers=prepared, target=_of_target(table.target_column, known.get(table.target or "")))
 
     @classmethod
     def for_model(cls, table: TableSpec, stored: str) -> Self:
@@ -74,7 +77,7 @@ class Preparation(BaseModel):
                 )
             return cls.of(table, None)
         trained = cls.model_validate_json(stored)
-        own = cls(table=table, numbers=trained.numbers)
+        own = cls(table=table, numbers=trained.numbers, target=trained.target)
         expected, declared = (NameList.of(each.features, as_text=True) for each in (trained, own))
         if difference := expected.difference(declared):
             raise ValueError(f"spec.table has other inputs than the model: {difference}")
@@ -94,6 +97,21 @@ class Preparation(BaseModel):
 
     def to_json(self) -> str:
         return self.model_dump_json(by_alias=True, exclude_none=True)
+
+    @property
+    def classes(self) -> list[str]:
+        """The declared values of a categorical target; empty for other targets."""
+        target = self.table.target_column
+        return list(target.values or ()) if target else []
+
+    def target_scale(self) -> tuple[float, float]:
+        """The offset and the scale of a numeric target. Raises ValueError if they are not known."""
+        if self.target is None:
+            raise ValueError(
+                "the scale of the target is not known; spec.table must name a numeric target, and have statistics of "
+                "it or declare its min and max"
+            )
+        return self.target.offset, self.target.scale
 
     @property
     def features(self) -> list[str]:
@@ -147,6 +165,18 @@ def is_similar(one: str, other: str) -> bool:
     first, second = (Preparation.model_validate_json(each).numbers for each in (one, other))
     pairs = [(first[name], second[name]) for name in first.keys() & second.keys()]
     return all(max(abs(a.offset - b.offset), abs(a.scale - b.scale)) <= 0.1 * a.scale for a, b in pairs)
+
+
+def _of_target(column: ColumnSpec | None, statistics: ColumnStatistics | None) -> NumberPreparation | None:
+    if column is None or not column.is_number:
+        return None
+    if statistics is not None and statistics.mean is not None:
+        return NumberPreparation(offset=statistics.mean, scale=statistics.deviation or 1.0)
+    if column.min is None or column.max is None:
+        return None
+    low = float(column.min)
+    high = float(column.max)
+    return NumberPreparation(offset=(low + high) / 2, scale=(high - low) / 2)
 
 
 def _of_number(column: ColumnSpec, table: TableSpec, statistics: ColumnStatistics | None) -> NumberPreparation:

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any
 from metisfl.host.extras import TABLES, lacking
 
 if TYPE_CHECKING:
-    from metisfl_learner.tables.prediction import read_inputs
+    from metisfl_learner.tables.new_rows import NewRows
+    from metisfl_learner.tables.prediction import read_inputs, read_new_rows
     from metisfl_learner.tables.table import Examples, Table
 
-__all__ = ["Examples", "Table", "read_inputs"]
+__all__ = ["Examples", "NewRows", "Table", "read_inputs", "read_new_rows"]
 
 
 def __getattr__(name: str) -> Any:
@@ -27,6 +28,4 @@ def __getattr__(name: str) -> Any:
         raise ImportError(f"{name} {problem}")
     from metisfl_learner.tables import prediction, table
 
-    if name == "read_inputs":
-        return prediction.read_inputs
-    return getattr(table, name)
+    return getattr(table if name in ("Examples", "Table") else prediction, name)

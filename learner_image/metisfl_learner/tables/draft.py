@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, comparable
+from metisfl.spec.table import MAX_COLUMNS, MAX_TEXT, MAX_VALUES, ColumnSpec, ColumnType, comparable
 from metisfl_learner.tables.categories import finder, without_midnight
 from metisfl_learner.tables.cells import Cells, Request, as_text
 from metisfl_learner.tables.errors import CellError, TableError, shown
@@ -45,10 +45,18 @@ _IDENTIFIER = re.compile(
 
 
 def draft(
-    file: Path, target: str | None, options: FileOptions, note: Callable[[str], None], *, with_person: bool = False
+    file: Path,
+    target: str | None,
+    options: FileOptions,
+    note: Callable[[str], None],
+    *,
+    with_person: bool = False,
+    types: Mapping[str, ColumnType] | None = None,
 ) -> dict[str, Any]:
     """The declaration as JSON. It has no bounds, because each would be one person's value. `note` receives what to
-    check. `with_person`: an identifier that repeats becomes `person`. Raises TableError."""
+    check. `with_person`: an identifier that repeats becomes `person`. `types`: those that are already decided, by the
+    `comparable` names of their columns. Raises TableError."""
+    types = types or {}
     with naming(str(file)):
         sheet = examples_of(file, Request([], options, _check_width, note, logged(note)), [])
         named = _named(sheet.headings, options)
@@ -70,7 +78,7 @@ def draft(
         for at, each in enumerate(sheet.columns):
             if at and not sheet.headings[at].strip() and not each.are_empty().all():
                 note(f"column {at + 1} is left out, because it has no heading")
-        drafted = list(filter(None, (column.declaration() for column in columns)))
+        drafted = list(filter(None, (column.declaration(types.get(comparable(column.name))) for column in columns)))
     roles = {"target": target, "person": _person(columns, note) if with_person else None}
     return {"columns": drafted} | {role: name for role, name in roles.items() if name is not None}
 
@@ -184,11 +192,13 @@ class _Column:
                 counts[value] += count
         return counts
 
-    def declaration(self) -> dict[str, Any] | None:
+    def declaration(self, decided: ColumnType | None) -> dict[str, Any] | None:
         """None if the column is left out."""
         if self.is_identifier:
             self._note("is left out, because it seems to be an identifier")
             return None
+        if decided is not None:
+            return self._number() if decided is ColumnType.NUMBER else self._as_category()
         if not self.is_numeric or (self.error and self.has_many_words):
             return self._words()
         has_codes = self.are_whole and 0 < len(self.distinct) <= (_MAX_CLASSES if self.is_target else _MAX_CODES)
@@ -212,6 +222,14 @@ class _Column:
         elif self.are_whole and len(self.distinct) == len(self.rows) > _MAX_CLASSES:
             self._note("has another whole number in each row: remove it if it is an identifier")
         return self._number()
+
+    def _as_category(self) -> dict[str, Any] | None:
+        """The column as a category, even if it has only numbers. It can be empty if other sites have its values."""
+        if not self.counts:
+            return {"name": self.name, "type": "Category", "values": []}
+        if self.error or self.cells.labels or not self.are_whole or len(self.distinct) > MAX_VALUES:
+            return self._words()
+        return self._category(list(map(as_text, self.distinct)), min(self.counts.values()))
 
     def _words(self) -> dict[str, Any] | None:
         counts = self.counts if len(self.counts) > 10 * MAX_VALUES else self._without_other_cases()

@@ -17,6 +17,7 @@ from metisfl.wire.model_files import PREPARATION_FILE, read_preparation
 from metisfl_learner.tables.clipping import read_clipped
 from metisfl_learner.tables.derivation import Derivation
 from metisfl_learner.tables.errors import TableError
+from metisfl_learner.tables.new_rows import NewRows
 from metisfl_learner.tables.options import PREFIX, FileOptions
 from metisfl_learner.tables.reading import Rows, read_rows
 from metisfl_learner.tables.splitting import EVALUATE_ON
@@ -45,6 +46,31 @@ def read_inputs(
     Raises OSError if a file cannot be read. Raises ValueError if the model was not trained on a table, or if `source`
     does not match the `spec.table` with which the model was trained.
     """
+    return _read(model, source, parameters, options, strict=strict, keep_unused=False).x
+
+
+def read_new_rows(
+    model: str | os.PathLike[str],
+    source: Any,
+    *,
+    parameters: Mapping[str, str] | None = None,
+    strict: bool = True,
+    **options: Any,
+) -> NewRows:
+    """This function works like `read_inputs`, but returns `NewRows`. Besides the inputs, they have what is needed to
+    build the model, and to write its predictions to a file."""
+    return _read(model, source, parameters, options, strict=strict, keep_unused=True)
+
+
+def _read(
+    model: str | os.PathLike[str],
+    source: Any,
+    parameters: Mapping[str, str] | None,
+    options: Mapping[str, Any],
+    *,
+    strict: bool,
+    keep_unused: bool,
+) -> NewRows:
     stored = _stored_preparation(Path(model))
     if not stored:
         raise ValueError(f"{model} was not trained with spec.table, so it does not say how to prepare a table")
@@ -59,13 +85,12 @@ def read_inputs(
     clips = table.is_private or not strict
     try:
         read: Callable[..., Rows] = read_clipped if clips else read_rows
-        rows = read(source, sources, chosen, log, others=[*recipe.columns, table.person])
+        rows = read(source, sources, chosen, log, others=[*recipe.columns, table.person], keep_unused=keep_unused)
     except TableError as error:
         if f"parameter {PREFIX}" in str(error).replace("'", ""):
             error.add_note("Give parameters as in read_inputs(model, source, parameters={'table.NAME': 'VALUE'}).")
         raise
-    rows = Derivation(rows, recipe, clips=clips).table(inputs)
-    return rows.inputs(preparation, np.arange(len(rows.numbers)))
+    return NewRows(Derivation(rows, recipe, clips=clips).table(inputs), preparation)
 
 
 def _stored_preparation(model: Path) -> str:

@@ -49,6 +49,9 @@ class Rows:
     float32: Collection[str] = ()
     """The numbers that the file has stored with this precision."""
 
+    unused: Sequence[tuple[str, Cells]] = ()
+    """With `keep_unused`: the heading and the cells of each column that was not converted."""
+
     def partition(self, index: int, count: int) -> Rows:
         """One of `count` disjoint parts. A row stays in its part when others change, as do all rows of a person."""
         assert self.digests is not None
@@ -79,6 +82,7 @@ def read_rows(
     identify: Callable[[Sheet, Columns, Callable[[str], int]], NDArray[np.uint64]] | None = None,
     others: Sequence[str | None] = (),
     lenient: Collection[str] = (),
+    keep_unused: bool = False,
 ) -> Rows:
     """`source`: a path or a pandas DataFrame. Raises TableError.
 
@@ -121,10 +125,20 @@ def read_rows(
         if absent:
             note(f"it lacks these optional columns: {', '.join(map(repr, absent))}")
         rows = Rows(name, {**converted, **absent}, sheet.rows, digests, warnings, float32)
+        if keep_unused:
+            rows = replace(rows, unused=_unused(sheet, [position(each.name) for each in found]))
     # The cells take more memory than the file, and Arrow would keep it.
     del sheet
     pa.default_memory_pool().release_unused()
     return rows
+
+
+def _unused(sheet: Sheet, used: Collection[int]) -> list[tuple[str, Cells]]:
+    unused = []
+    for at, (heading, cells) in enumerate(zip(sheet.headings, sheet.columns, strict=True)):
+        if at not in used and heading not in sheet.unreadable:
+            unused.append((heading.strip() or f"column {at + 1}", cells))
+    return unused
 
 
 def _missing(column: ColumnSpec, size: int) -> NDArray[Any]:

@@ -53,11 +53,11 @@ class Table:
 
     def __init__(self, split: Split, preparation: Preparation) -> None:
         self._rows = split.rows
+        self._preparation = preparation
         self._table = preparation.table
         self.features = preparation.features
         """The names of the columns of `x`, such as "age" and "stage=II"."""
-        target = self._table.target_column
-        self.classes = list(target.values or ()) if target else []
+        self.classes = preparation.classes
         """The class names that `spec.table` declares for the target column, if that column is categorical."""
         self.train = self._examples(preparation, split.train)
         """The `Examples` to train on."""
@@ -68,6 +68,13 @@ class Table:
         """With `table.person`: for each row of `train`, a uint64 that is equal for the rows of one person."""
         self.test_persons = split.names[split.test] if has_persons else None
         """Identifies the person of each row of `test`, as `train_persons` does for `train`."""
+
+    @property
+    def target_scale(self) -> tuple[float, float]:
+        """The mean and the standard deviation of a numeric target over the training rows of all sites. Without such
+        statistics, they are the middle of the target's `min` and `max`, and half their distance. Use them to scale the
+        model's outputs. Raises ValueError if neither is known."""
+        return self._preparation.target_scale()
 
     def _examples(self, preparation: Preparation, rows: NDArray[np.intp]) -> Examples:
         x = self._rows.inputs(preparation, rows)

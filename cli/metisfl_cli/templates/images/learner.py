@@ -5,13 +5,15 @@ from pathlib import Path
 
 import numpy as np
 import torch
-from PIL import Image, ImageOps
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
+from metisfl_learner.images import labelled_images, read_image
 
 SIZE = 32
-SUFFIXES = {".bmp", ".gif", ".jpeg", ".jpg", ".pgm", ".png", ".ppm", ".tif", ".tiff", ".webp"}
+
+# All sites number the classes in this order. A site need not have images of each class.
+CLASSES = []
 
 
 def build_model(classes):
@@ -22,52 +24,37 @@ def build_model(classes):
     return nn.Sequential(*layers, nn.Flatten(), nn.Linear(64 * (SIZE // 8) ** 2, classes))
 
 
-def find_images(folder):
-    """The images in a folder and its subfolders, without hidden ones. Every learner gets the same order."""
-    found = (file.relative_to(folder) for file in sorted(folder.rglob("*")) if file.suffix.lower() in SUFFIXES)
-    return [folder / file for file in found if not any(part.startswith(".") for part in file.parts)]
-
-
 def load_image(file):
     """Returns float32 of shape (3, SIZE, SIZE), with values from -1 to 1."""
-    with Image.open(file) as image:
-        if image.mode.startswith(("I", "F")):
-            raise ValueError(f"{file} has more than 8 bits per channel; scale its values in load_image()")
-        try:
-            pixels = np.array(ImageOps.exif_transpose(image).convert("RGB").resize((SIZE, SIZE)))
-        except OSError as error:
-            raise ValueError(f"{file} is damaged; replace or remove it: {error}") from None
+    pixels = np.array(read_image(file).resize((SIZE, SIZE)))
     return torch.from_numpy(pixels).permute(2, 0, 1) / 127.5 - 1
 
 
 class MyLearner(TorchLearner):
     def __init__(self, context):
         folder = Path(context.parameters["data"])
-        found = [(file, each.name) for each in sorted(folder.glob("[!.]*")) for file in find_images(each)]
-        classes, labels = np.unique([name for _, name in found], return_inverse=True)
-        if len(classes) < 2:
-            raise ValueError(f"{folder} must have a subfolder with images for each of at least two classes")
+        files, labels = labelled_images(context, folder, CLASSES)
 
         # A file's content decides whether it is in the held-out fifth, and who trains on it. Copies of an image thus
         # stay together, and no image changes sides when you add others and continue the run.
-        checksums = np.array([zlib.crc32(file.read_bytes()) for file, _ in found])
+        checksums = np.array([zlib.crc32(file.read_bytes()) for file in files])
         held_out = checksums % 5 == 0
-        partition = context.partition_of(folder)  # Only learners that were given the same folder divide it.
-        index, count = partition.index, partition.count
-        train = np.flatnonzero(~held_out & (checksums // 5 % count == index))
-        test = np.flatnonzero(held_out)[index::count]
+        # Learners that are given the same folder divide it. A site with its own folder uses all of it.
+        partition = context.partition_of(folder)
+        train = np.flatnonzero(~held_out & (checksums // 5 % partition.count == partition.index))
+        test = np.flatnonzero(held_out)[partition.index :: partition.count]
         if not len(train) or not len(test):
-            raise ValueError(f"{folder} has too few images for {count} learners to train and to test; add more")
+            raise ValueError(f"{folder} has too few images for each learner to train and to test; add more")
 
         def load(rows):
-            return torch.stack([load_image(found[row][0]) for row in rows]), torch.from_numpy(labels[rows])
+            return torch.stack([load_image(files[row]) for row in rows]), torch.from_numpy(labels[rows])
 
-        self.input_names = {"classes": classes}  # The model's file stores them for predict.py.
+        self.input_names = {"classes": CLASSES}  # The model's file stores them for predict.py.
         super().__init__(
             context,
-            build_model(len(classes)),
+            build_model(len(CLASSES)),
             train=load(train),
             test=load(test),
             optimizer=torch.optim.Adam,
-            pooled_metrics=["confusion_matrix"] if len(classes) <= 128 else [],
+            pooled_metrics=["confusion_matrix"] if len(CLASSES) <= 128 else [],
         )

@@ -1,4 +1,4 @@
-# Three learners divide the rows of one table among them, and train one model: metisfl run .
+# Learners train one model on the rows of a table: metisfl run .
 apiVersion: metisfl.dev/v1alpha1
 kind: Federation
 metadata:
@@ -12,13 +12,12 @@ spec:
     epochs: 2
     batchSize: 16
     learningRate: "0.003"
-  # Later rounds can overfit, so the run also saves the version with the lowest held-out loss as best.safetensors.
+  # Later rounds can overfit, so the result is the version with the lowest held-out loss. predict.py uses it, and so
+  # does `metisfl model export . trained --version best`.
   evaluation:
     best: {metric: loss, goal: Minimise}
   termination:
     maxRounds: 20
   # In a cluster, the controller stops an hour after the end. Commands that need it start it again.
   ttlSecondsAfterFinished: 3600
-  learnerGroups:
-    - name: site
-      replicas: 3
+  learnerGroups: GROUPS

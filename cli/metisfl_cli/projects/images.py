@@ -1,0 +1,71 @@
+"""Finds the classes in folders of images. All functions raise click.ClickException."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from metisfl.host.extras import lacking
+from metisfl.text import listed, plural
+
+_TRAINING_PART = re.compile(r"(?<![a-z])train", re.IGNORECASE)
+_OTHER_PART = re.compile(r"(?<![a-z])(test(ing)?|val(id|idation)?)(set|data)?(?![a-z])", re.IGNORECASE)
+
+
+def folder_of_classes(folder: Path) -> Path:
+    """Many data sets have the subfolders train and test, which must not become classes."""
+    subfolders = _subfolders(folder)
+    if len(subfolders) == 1 and _subfolders(subfolders[0]):
+        return folder_of_classes(subfolders[0])  # Archives often wrap their content in another folder.
+    is_divided = any(_OTHER_PART.search(each.name) for each in subfolders)
+    for each in subfolders:
+        # Among vehicles, train is a class.
+        if _TRAINING_PART.search(each.name) and (is_divided or len(_subfolders(each)) > 1):
+            click.echo(f"Note: only {each} is used, and a fifth of its images is held out", err=True)
+            return folder_of_classes(each)
+    return folder
+
+
+def classes_in(folders: Sequence[Path]) -> list[str]:
+    """The classes of all sites together. Prints what each folder has, and what is skipped."""
+    classes: set[str] = set()
+    for folder in folders:
+        if not (found := _classes_of_site(folder)):
+            raise _without_classes(folder)
+        classes.update(found)
+    if len(classes) < 2:
+        raise _without_classes(folders[0])
+    return sorted(classes)
+
+
+def _classes_of_site(folder: Path) -> list[str]:
+    if lacking("images", "PIL"):  # The command says how to install it, and the learner checks the folder.
+        return [each.name for each in _subfolders(folder)]
+    from metisfl_learner.images import describe_files, images_by_class
+
+    try:
+        found, skipped = images_by_class(folder)
+    except ValueError as error:
+        raise click.UsageError(f"{error}. Give --data once for each site") from error
+    except OSError as error:
+        raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
+    click.echo(f"{folder}: {plural(sum(map(len, found.values())), 'image')}")
+    if skipped:
+        reason = "Pillow cannot read them, or they are not in the folder of a class"
+        click.echo(f"Note: skipped {describe_files(skipped)}: {reason}", err=True)
+    used = {images[0].relative_to(folder).parts[0] for images in found.values()}
+    if empty := [each.name for each in _subfolders(folder) if each.name not in used]:
+        click.echo(f"Note: these folders have no image that Pillow can read: {listed(empty)}", err=True)
+    return list(found)
+
+
+def _without_classes(folder: Path) -> click.UsageError:
+    example = folder / "cat" / "1.jpg"
+    return click.UsageError(f"{folder} must have one subfolder for each class, with images as in {example}")
+
+
+def _subfolders(folder: Path) -> list[Path]:
+    return sorted(each for each in folder.glob("[!.]*") if each.is_dir() and each.name != "__MACOSX")

@@ -1,0 +1,25 @@
+"""Turns the names of files and folders into names that a Federation accepts. Pure."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Sequence
+from pathlib import Path
+
+_MAX_GROUP_NAME = 20
+
+
+def plain_name(text: str, max_length: int) -> str:
+    """Lower-case letters, digits and hyphens; empty if `text` has none of them."""
+    plain = unicodedata.normalize("NFKD", text.casefold()).encode("ascii", "ignore").decode()
+    return re.sub(r"[^a-z0-9]+", "-", plain)[:max_length].strip("-")
+
+
+def site_names(paths: Sequence[Path]) -> list[str]:
+    """A different name for each site: that of its file, or else that of its folder, or else a number."""
+    for texts in ([path.stem for path in paths], [path.parent.name for path in paths]):
+        names = [plain_name(text, _MAX_GROUP_NAME) for text in texts]
+        if all(names) and len(set(names)) == len(names):
+            return names
+    return [f"site{number}" for number in range(1, len(paths) + 1)]

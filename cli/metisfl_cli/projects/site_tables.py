@@ -1,0 +1,130 @@
+"""Drafts one `spec.table` for the files of all sites of a new project. All functions raise click.ClickException."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeAlias
+
+import click
+
+from metisfl.spec.table import ColumnType, TableSpec, comparable
+from metisfl.text import listed
+from metisfl_cli.projects.tables import check_draft, show_note, unchecked_draft
+
+Json: TypeAlias = dict[str, Any]
+
+_WHOLE_NUMBER = re.compile(r"-?[0-9]+")
+
+
+def draft_for_sites(
+    files: Sequence[Path], target: str | None, target_type: ColumnType | None, parameters: Mapping[str, str]
+) -> Json:
+    """The declaration has the columns that all files have, and the categories that any has. Prints notes on what the
+    user should check. `target_type`: None if the values decide."""
+    types = {comparable(target): target_type} if target and target_type else {}
+    drafts, notes = _drafts(files, target, types, parameters)
+    if disputed := _disputed_types(list(drafts.values())):
+        drafts, notes = _drafts(files, target, types | disputed, parameters)
+    for note, noted in notes.items():
+        show_note(note if len(noted) == len(files) else f"{listed(map(str, noted))}: {note}")
+    merged = _merged(drafts)
+    check_draft(merged, listed(map(str, files)))
+    return merged
+
+
+def check_rows(files: Sequence[Path], drafted: Json, parameters: Mapping[str, str]) -> Json:
+    """Reads the files as the learners will, so that no project is written whose table they refuse. Returns the
+    declaration, without `person` if a file cannot provide it."""
+    from metisfl_learner.tables.digests import row_digests
+    from metisfl_learner.tables.errors import TableError
+    from metisfl_learner.tables.options import FileOptions
+    from metisfl_learner.tables.reading import read_rows
+
+    table = TableSpec.model_validate(drafted)
+    options = FileOptions().overridden_by(parameters)
+    identify = partial(row_digests, person=table.person) if table.person else None
+    try:
+        for file in files:
+            read_rows(file, table.columns, options, lambda note: None, identify=identify)
+    except TableError as error:
+        if table.person is None or error.column != table.person:
+            raise click.ClickException(str(error)) from error
+        show_note(f"table.person is not set after all, so the metrics may be too good for new persons: {error}")
+        without_person = {key: value for key, value in drafted.items() if key != "person"}
+        return check_rows(files, without_person, parameters)
+    return drafted
+
+
+def _drafts(
+    files: Sequence[Path], target: str | None, types: Mapping[str, ColumnType], parameters: Mapping[str, str]
+) -> tuple[dict[Path, Json], dict[str, list[Path]]]:
+    """The draft of each file, and the files of each note."""
+    drafts = {}
+    notes: dict[str, list[Path]] = {}
+    for file in files:
+        own_notes: list[str] = []
+        drafts[file] = unchecked_draft(file, target, parameters, own_notes.append, with_person=True, types=types)
+        for note in dict.fromkeys(own_notes):
+            notes.setdefault(note, []).append(file)
+    return drafts, notes
+
+
+def _disputed_types(drafts: Sequence[Json]) -> dict[str, ColumnType]:
+    """One type for each column that is a number in some files and a category in others. A count can be 0 or 1 at one
+    site, and a stage can be a number at all sites but the one that has 3a."""
+    types = {}
+    for name, columns in _columns_by_name(drafts).items():
+        if len({column["type"] for column in columns}) > 1:
+            are_numbers = all(map(_WHOLE_NUMBER.fullmatch, _all_values(columns)))
+            types[name] = ColumnType.NUMBER if are_numbers else ColumnType.CATEGORY
+    return types
+
+
+def _merged(drafts: Mapping[Path, Json]) -> Json:
+    columns = []
+    for of_sites in _columns_by_name(list(drafts.values())).values():
+        if len(of_sites) == len(drafts):
+            columns.append(_merged_column(of_sites))
+        else:
+            show_note(f"column '{of_sites[0]['name']}' is left out, because not all files have it in a usable form")
+    merged: Json = {"columns": columns}
+    for drafted in drafts.values():
+        for role in ("target", "person"):
+            if role in drafted:
+                merged.setdefault(role, drafted[role])
+    return merged
+
+
+def _merged_column(of_sites: Sequence[Json]) -> Json:
+    from metisfl_learner.tables.categories import finder
+
+    first, *others = of_sites
+    if "values" not in first or not others:
+        return first
+    values = list(first["values"])
+    for column in others:
+        find = finder(values)
+        further = [value for value in column["values"] if find(value) is None]
+        if values and further and further == column["values"]:
+            show_note(
+                f"column '{first['name']}' has {listed(values)} in one file, and {listed(further)} in another. If they "
+                "mean the same, declare one spelling, and map the others with the site's parameter table.values"
+            )
+        values += further
+    are_numbers = all(map(_WHOLE_NUMBER.fullmatch, values))
+    return {**first, "values": sorted(values, key=int) if are_numbers else sorted(values)}
+
+
+def _columns_by_name(drafts: Sequence[Json]) -> dict[str, list[Json]]:
+    found: dict[str, list[Json]] = {}
+    for drafted in drafts:
+        for column in drafted["columns"]:
+            found.setdefault(comparable(column["name"]), []).append(column)
+    return found
+
+
+def _all_values(columns: Sequence[Json]) -> list[str]:
+    return [value for column in columns for value in column.get("values", ())]

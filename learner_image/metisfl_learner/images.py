@@ -1,0 +1,164 @@
+"""This module finds and reads the images in a folder that has a subfolder for each class. It needs Pillow, which the
+pip extra `images` installs. A file counts as an image if Pillow can read its format. Hidden files and folders are
+ignored."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+from numpy.typing import NDArray
+from PIL import Image, ImageFile, ImageOps, UnidentifiedImageError
+
+from metisfl.text import listed, plural
+
+if TYPE_CHECKING:
+    from metisfl_learner.learner import LearnerContext
+
+__all__ = ["describe_files", "find_images", "find_other_files", "images_by_class", "labelled_images", "read_image"]
+
+_NOT_DECODED = {"BUFR", "EPS", "GRIB", "HDF5", "MPEG", "WMF"}
+"""Pillow recognises these formats, but cannot decode them by itself."""
+
+_OTHER_IMAGES = {".arw", ".avif", ".cr2", ".cr3", ".dcm", ".dng", ".heic", ".heif", ".jxl", ".nef", ".nii", ".svg"}
+"""Images that Pillow only reads with a plug-in or in a newer release. It would take some raw photos for TIFF files."""
+
+_TIFF_BITS_PER_SAMPLE = 258
+
+
+def find_images(folder: Path) -> list[Path]:
+    """Return the images in `folder` and its subfolders, in sorted order."""
+    return [file for file in _files(folder) if _is_image(file)]
+
+
+def find_other_files(folder: Path) -> list[Path]:
+    """Return the files in `folder` and its subfolders that `find_images` skips."""
+    return [file for file in _files(folder) if not _is_image(file)]
+
+
+def describe_files(files: Sequence[Path]) -> str:
+    """Return the number of files of each kind, such as "41 files (40 .heic, 1 .txt)"."""
+    counts = Counter(file.suffix.lower() or "without a suffix" for file in files)
+    kinds = [f"{count} {suffix}" for suffix, count in counts.most_common()]
+    return f"{plural(len(files), 'file')} ({listed(kinds)})"
+
+
+def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
+    """Return the images of each subfolder by its name, and all other files. Subfolders without images are left out.
+
+    Raises ValueError if a subfolder has all its images in further folders, which are then more likely the classes.
+    """
+    classes: dict[str, list[Path]] = {}
+    skipped = []
+    for file in _files(folder):
+        name, *rest = file.relative_to(folder).parts
+        if rest and _is_image(file):
+            # macOS writes accents as separate characters, and other systems do not.
+            classes.setdefault(unicodedata.normalize("NFC", name), []).append(file)
+        else:
+            skipped.append(file)
+    for name, images in classes.items():
+        if all(file.parent.parent != folder for file in images):
+            inner = sorted({file.relative_to(folder).parts[1] for file in images})
+            raise ValueError(
+                f"{folder / name} cannot be a class, because its images are all in further folders: {listed(inner)}. "
+                f"If those are the classes, name {folder / name} as the data of one site. Otherwise, move the images "
+                "into the folder of their class"
+            )
+    return classes, skipped
+
+
+def labelled_images(
+    context: LearnerContext, folder: Path, classes: Sequence[str]
+) -> tuple[list[Path], NDArray[np.int64]]:
+    """Return the images in `folder`, and for each the index of its subfolder's name in `classes`. Skipped files are
+    counted in the log. If some of them are images, such as HEIC photos, the learner reports the warning `RowsDropped`.
+
+    Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
+    `classes`.
+    """
+    found, skipped = images_by_class(folder)
+    if skipped:
+        context.logger.info("%s: skipped %s", folder, describe_files(skipped))
+    if unread := [file for file in skipped if file.suffix.lower() in _OTHER_IMAGES and file.parent != folder]:
+        message = "images in a format that Pillow cannot read are not used; convert them to JPEG or PNG"
+        context.warn("RowsDropped", message, private=f"{describe_files(unread)} in {folder}")
+    if not found:
+        raise ValueError(f"{folder} must be a folder with a subfolder of images for each class")
+    if unknown := sorted(found.keys() - set(classes)):
+        raise ValueError(
+            f"{folder} has the classes {listed(unknown)}, which are not among {listed(classes)}; add them to the "
+            "classes in the learner's code, or rename their folders"
+        )
+    files = [file for images in found.values() for file in images]
+    labels = np.repeat([classes.index(name) for name in found], [len(images) for images in found.values()])
+    return files, labels.astype(np.int64)
+
+
+def read_image(file: Path) -> Image.Image:
+    """Return the image as a viewer shows it: in RGB, upright, and with transparent parts on white. A white drawing gets
+    a black background instead. Of an animation, only the first frame is read.
+
+    Raises ValueError if the file cannot be read, or has more than 8 bits per channel. Such images often use a small
+    part of their range, so that only you can know how to scale them.
+    """
+    try:
+        with Image.open(file) as image:
+            if _has_wide_channels(image):
+                raise ValueError(f"{file} has more than 8 bits per channel; convert it, or scale it in your own code")
+            upright = ImageOps.exif_transpose(image)
+    except OSError as error:
+        raise ValueError(f"{file} is damaged or cannot be read; replace or remove it: {error}") from None
+    if upright.has_transparency_data:
+        return _on_background(upright.convert("RGBA"))
+    return upright.convert("RGB")
+
+
+def _files(folder: Path) -> list[Path]:
+    """Classes can be links to folders, which `rglob` alone would not follow."""
+    files = []
+    for entry in sorted(folder.glob("*")):
+        for path in [entry, *sorted(entry.rglob("*"))]:
+            if path.is_file() and not any(map(_is_hidden, path.relative_to(folder).parts)):
+                files.append(path)
+    return files
+
+
+def _is_hidden(name: str) -> bool:
+    return name.startswith(".") or name == "__MACOSX"
+
+
+def _is_image(file: Path) -> bool:
+    """A file with the suffix of an image is one, so that a damaged file is reported instead of skipped."""
+    suffix = file.suffix.lower()
+    kind = Image.registered_extensions().get(suffix)
+    if kind is None and suffix not in _OTHER_IMAGES:
+        try:
+            with Image.open(file) as image:
+                kind = image.format
+        except UnidentifiedImageError:
+            return False
+    return kind is not None and kind not in _NOT_DECODED and kind not in ("PDF", "PALM")  # Those are only written.
+
+
+def _has_wide_channels(image: ImageFile.ImageFile) -> bool:
+    """Pillow reduces colour to 8 bits while it decodes, so the mode alone does not tell."""
+    if image.mode.startswith(("I", "F")):
+        return True
+    if image.format == "TIFF":
+        return bool(np.max(image.getexif().get(_TIFF_BITS_PER_SAMPLE, 1)) > 8)
+    arguments = image.tile[0][3] if image.tile else None
+    if image.format == "PPM" and isinstance(arguments, tuple) and isinstance(arguments[-1], int):
+        return arguments[-1] > 255
+    return ";16B" in str(arguments)
+
+
+def _on_background(image: Image.Image) -> Image.Image:
+    on_white = Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")
+    if np.min(on_white) < 255:
+        return on_white
+    return Image.alpha_composite(Image.new("RGBA", image.size, "black"), image).convert("RGB")

@@ -1,0 +1,69 @@
+"""Rows for which a trained model makes predictions."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from metisfl import logs
+from metisfl.host.files import write_text
+from metisfl.result_files.tables import csv_text
+from metisfl.tables.preparation import Preparation
+from metisfl_learner.tables.cells import Cells
+from metisfl_learner.tables.reading import Rows
+
+_LARGEST_EXACT = 2**53
+
+
+class NewRows:
+    """The rows of a table, prepared for a trained model. `read_new_rows` creates this object. `features`, `classes`
+    and `target_scale` are those that `Table` had in training, so one function can build the model from either."""
+
+    def __init__(self, rows: Rows, preparation: Preparation) -> None:
+        self._rows = rows
+        self._preparation = preparation
+        self.x = rows.inputs(preparation, np.arange(len(rows.numbers)))
+        """The model's inputs, as float32 of shape (rows, features)."""
+        self.numbers = rows.numbers
+        """The number of each row in the file, as a spreadsheet program shows it."""
+        self.features = preparation.features
+        """The names of the columns of `x`."""
+        self.classes = preparation.classes
+        """The names of the classes. The list is empty unless the target is categorical."""
+
+    @property
+    def target_scale(self) -> tuple[float, float]:
+        """The value that `Table.target_scale` had in training. Raises ValueError if the model's file lacks it."""
+        return self._preparation.target_scale()
+
+    def write_csv(self, file: str | os.PathLike[str], predictions: Mapping[str, Iterable[Any]]) -> None:
+        """Write a CSV file with a line for each row. It has the row's number, all columns of the table that the model
+        does not read, such as identifiers, and `predictions`, which maps further headings to a value for each row.
+        Text that a spreadsheet program would run as a formula gets a leading apostrophe.
+
+        Raises ValueError if `file` is the table itself, and OSError if it cannot be written.
+        """
+        path = Path(file)
+        if path.resolve() == Path(self._rows.name).resolve():
+            raise ValueError(f"{file} is the table itself; write the predictions to another file")
+        columns: dict[str, list[Any]] = {"row": self.numbers.tolist()}
+        for heading, cells in self._rows.unused:
+            if _has_lost_digits(cells):
+                logs.logger(__name__).warning("column '%s' is not copied: its numbers have too many digits", heading)
+                continue
+            while heading in columns or heading in predictions:
+                heading += " (table)"
+            columns[heading] = [cells.text(index) for index in range(len(self.numbers))]
+        for heading, values in predictions.items():
+            columns[heading] = list(values)
+        lines = [dict(zip(columns, line, strict=True)) for line in zip(*columns.values(), strict=True)]
+        write_text(path, csv_text(lines))
+
+
+def _has_lost_digits(cells: Cells) -> bool:
+    """Stored numbers are read as float64, which would turn a 64-bit identifier into another one."""
+    return cells.numbers is not None and bool((np.abs(cells.numbers) >= _LARGEST_EXACT).any())
