@@ -31,7 +31,7 @@ def test_a_new_federation_learns(framework: str, tmp_path: Path) -> None:
         pytest.skip(f"{needed} is not installed")
     run(tmp_path, "-m", "metisfl", "new", "mine", "--framework", framework)
     run(tmp_path, "-m", "metisfl", "run", "mine", "--output", "out")
-    told = run(tmp_path / "mine", "predict.py", "../out/model.safetensors")
+    told = run(tmp_path / "mine", "predict.py", "../out")
     correct = re.fullmatch(r"(\d+)% of \d+ new \w+ are right\n", told)
     assert correct is not None, told
     assert int(correct[1]) >= 94
@@ -92,6 +92,29 @@ def test_a_large_numeric_target_is_learned_about_as_well_as_by_least_squares(tmp
     predicted = np.array(predictions(tmp_path, "unseen.csv", "--data", "all.csv", "--target", "cost"), float)
     reference = LinearRegression().fit(x[100:], y[100:]).predict(x[:100])
     assert np.linalg.norm(predicted - y[:100]) < 1.1 * np.linalg.norm(reference - y[:100])
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_another_target_is_learned_from_the_files_of_two_sites(tmp_path: Path) -> None:
+    import pandas as pd
+
+    random = np.random.default_rng(0)
+    area = random.uniform(40, 200, 700)
+    energy = area / 30 + random.normal(0, 0.3, 700)
+    houses = pd.DataFrame({"id": [f"{n:04}" for n in range(700)], "area": area, "energy": energy})
+    houses["price"] = 3000 * area + random.normal(0, 40_000, 700)
+    for name, rows in {"north": houses[:400], "south": houses[400:600], "unseen": houses[600:]}.items():
+        rows.to_csv(tmp_path / f"{name}.csv", index=False)
+    run(tmp_path, "-m", "metisfl", "new", "mine", "--data", "north.csv", "--data", "south.csv", "--target", "price")
+    changes = ["--set", "table.target=energy", "--set", "termination.maxRounds=5"]
+    told = run(tmp_path / "mine", "-m", "metisfl", "run", ".", "--output", "trained", *changes)
+    assert "warning" not in told
+    assert float(re.findall(r"baseline rmse (\S+)", told)[0]) == pytest.approx(energy.std(), rel=0.2)
+    run(tmp_path / "mine", "predict.py", "trained", "../unseen.csv", "--output", "predictions.csv")
+    predicted = pd.read_csv(tmp_path / "mine/predictions.csv", dtype={"id": str})
+    assert list(predicted["id"]) == list(houses["id"][600:])
+    assert np.sqrt(np.mean((predicted["prediction"] - energy[600:]) ** 2)) < 0.4  # The noise alone gives 0.3.
 
 
 @pytest.mark.slow

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import runpy
+import sys
 from collections.abc import Iterable
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+import pandas as pd
 import pytest
 from click.testing import CliRunner, Result
 
@@ -82,9 +85,14 @@ def test_a_framework_that_is_not_installed_is_named(monkeypatch: pytest.MonkeyPa
     assert "pip install '.[torch]'" in new("mine").output
 
 
-def test_the_folders_train_and_test_are_not_classes(folder: Path) -> None:
-    for name in ("train/ant", "train/bee", "test/ant", "test/bee"):
+def add_images(folders: str) -> None:
+    for name in folders.split():
         Path("photos", name).mkdir(parents=True)
+        Path("photos", name, "1.pgm").write_bytes(b"P5 1 1 255\n\0")
+
+
+def test_the_folders_train_and_test_are_not_classes(folder: Path) -> None:
+    add_images("train/ant train/bee test/ant test/bee")
     assert "classes: ant, bee\n" in new("mine", "--data", "photos").output
     spec = FederationFile.read(Path("mine/federation.yaml")).checked().spec
     assert spec.learner.parameters == {"data": str(folder / "photos" / "train")}
@@ -97,14 +105,28 @@ def test_the_folders_train_and_test_are_not_classes(folder: Path) -> None:
         ("seg_train/seg_train/sea seg_train/seg_train/street seg_test/seg_test/sea seg_pred", "classes: sea, street"),
         ("flowers/rose flowers/tulip __MACOSX/flowers", "classes: rose, tulip"),
         ("bus train valley", "classes: bus, train, valley"),
-        ("strain-a/day1 strain-a/day2 strain-b/day1", "classes: strain-a, strain-b"),
+        ("strain-a strain-a/day1 strain-a/day2 strain-b", "classes: strain-a, strain-b"),
+        ("north/cat north/dog south/cat south/dog", "north cannot be a class, because its images are all in further"),
         ("train test1", "train must have one subfolder for each class"),
     ],
 )
 def test_the_classes_are_found_in_the_layouts_of_public_data_sets(folders: str, told: str) -> None:
-    for name in folders.split():
-        Path("photos", name).mkdir(parents=True)
+    add_images(folders)
     assert told in new("mine", "--data", "photos").output
+
+
+def test_each_folder_becomes_a_site_and_skipped_files_are_counted(folder: Path) -> None:
+    add_images("North/cat North/dog South/cat South/ant")
+    Path("photos/South/fox").mkdir()
+    Path("photos/South/fox/1.heic").touch()
+    told = new("mine", "--data", "photos/North", "--data", "photos/South").output
+    assert "skipped 1 file (1 .heic)" in told
+    assert "no image that Pillow can read: fox" in told
+    assert 'CLASSES = [\n    "ant",\n    "cat",\n    "dog",\n]' in Path("mine/learner.py").read_text()
+    groups = FederationFile.read(Path("mine/federation.yaml")).checked().spec.learner_groups
+    assert [(each.name, each.size, each.parameters) for each in groups] == [
+        (name.lower(), 1, {"data": str(folder / "photos" / name)}) for name in ("North", "South")
+    ]
 
 
 @pytest.mark.slow
@@ -185,3 +207,87 @@ def test_the_learners_of_a_table_get_each_row_once() -> None:
     tables = [local_context(terms, {}).table("rows.csv", divide=True) for terms in learners]
     assert sorted(age for table in tables for age in table.frame["age"]) == [age + 0.5 for age in range(900)]
     assert all(200 < len(table.train.y) < 280 and 40 < len(table.test.y) < 80 for table in tables)
+
+
+def declared_columns() -> dict[str, list[str] | None]:
+    table = FederationFile.read(Path("mine/federation.yaml")).checked().spec.table
+    return {column.name: column.values for column in table.columns}
+
+
+@pytest.mark.parametrize(
+    ("count", "options", "told", "is_category"),
+    [
+        (26, [], "task: regression, which predicts 'kind' as a number; if its values stand for classes", False),
+        (26, ["--task", "classification"], "task: classification of 'kind'\nclasses: 1, 2, 3,", True),
+        (5, [], "task: classification of 'kind'; if its values are amounts, use --task regression", True),
+        (5, ["--task", "regression"], "task: regression, which predicts 'kind' as a number\n", False),
+    ],
+)
+def test_the_task_is_printed_and_can_be_chosen(count: int, options: list[str], told: str, is_category: bool) -> None:
+    pd.DataFrame({"a": np.arange(300) / 7, "kind": np.arange(300) % count + 1}).to_csv("rows.csv", index=False)
+    assert told in new("mine", "--data", "rows.csv", "--target", "kind", *options).output
+    assert declared_columns()["kind"] == ([str(each + 1) for each in range(count)] if is_category else None)
+
+
+def write_site(name: str, rows: int, **columns: list[object]) -> None:
+    Path(name).mkdir()
+    cells = {"age": np.arange(rows) + 0.5} | {key: np.resize(values, rows) for key, values in columns.items()}
+    pd.DataFrame(cells).to_csv(f"{name}/rows.csv", index=False)
+
+
+def test_each_table_becomes_a_site_and_the_declaration_fits_all() -> None:
+    north = {"births": [0, 1], "stage": [1, 2, 3], "ward": [""], "sex": ["m", "f"], "dose": [0.5, 1.5]}
+    write_site("north", 200, **north, diagnosis=["cold", "flu"])
+    south = {"Births": [0, 1, 4], "stage": ["1", "2", "3a"], "ward": ["A", "B"], "sex": ["male", "female"]}
+    write_site("south", 100, **south, diagnosis=["Cold", "asthma"])
+    result = new("mine", "--data", "north/rows.csv", "--data", "south/rows.csv", "--target", "diagnosis")
+    assert result.exit_code == 0, result.output
+    assert declared_columns() == {
+        "age": None,
+        "births": None,
+        "stage": ["1", "2", "3", "3a"],
+        "ward": ["A", "B"],
+        "sex": ["f", "female", "m", "male"],
+        "diagnosis": ["asthma", "cold", "flu"],
+    }
+    assert "column 'dose' is left out" in result.output
+    assert "column 'sex' has f, m in one file, and female, male in another" in result.output
+    learners = learners_of(FederationFile.read(Path("mine/federation.yaml")).checked())
+    tables = {each.learner_id: local_context(each, {}).table(each.parameters["data"], divide=True) for each in learners}
+    assert {name: len(table.frame) for name, table in tables.items()} == {"north-0": 200, "south-0": 100}
+
+
+@pytest.mark.parametrize(("south", "person"), [({"patient_id": list(range(60))}, "patient_id"), ({}, None)])
+def test_persons_are_held_out_together_if_each_site_names_them(south: dict[str, Any], person: str | None) -> None:
+    write_site("north", 200, patient_id=list(range(100)), ill=[0, 1])
+    write_site("south", 60, **south, ill=[0, 1])
+    told = new("mine", "--data", "south/rows.csv", "--data", "north/rows.csv", "--target", "ill").output
+    assert FederationFile.read(Path("mine/federation.yaml")).checked().spec.table.person == person
+    assert ("table.person is not set after all" in told) is (person is None)
+
+
+def test_a_category_of_another_site_is_to_be_declared_and_needs_no_traceback(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    write_site("north", 100, diagnosis=["cold", "flu"])
+    write_site("south", 100, diagnosis=["cold", "asthma"])
+    assert new("mine", "--data", "north/rows.csv", "--target", "diagnosis").exit_code == 0
+    Path("mine/reader.py").write_text(
+        "from metisfl_learner import Learner\n"
+        "class Reader(Learner):\n"
+        "    train = evaluate = initial_weights = None\n"
+        "    def __init__(self, context):\n"
+        "        context.table('south/rows.csv')\n"
+    )
+    result = CliRunner().invoke(main, ["check", "mine", "--set", "learner.entrypoint=reader:Reader"])
+    sys.modules.pop("reader", None)
+    assert "add it to the column's values in spec.table" in result.output
+    assert "Traceback" not in result.output
+
+
+@pytest.mark.parametrize(
+    ("paths", "told"),
+    [(["north", "north/rows.csv"], "only tables, or only folders"), (["north"] * 2, "same path twice")],
+)
+def test_sites_must_have_different_data_of_one_kind(paths: list[str], told: str) -> None:
+    write_site("north", 10)
+    assert told in new("mine", "--data", paths[0], "--data", paths[1]).output
