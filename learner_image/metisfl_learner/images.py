@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import numpy as np
-from numpy.typing import NDArray
 from PIL import Image, ImageFile, ImageOps, UnidentifiedImageError
 
 from metisfl.text import listed, plural
@@ -19,7 +18,7 @@ from metisfl.text import listed, plural
 if TYPE_CHECKING:
     from metisfl_learner.learner import LearnerContext
 
-__all__ = ["describe_files", "find_images", "find_other_files", "images_by_class", "labelled_images", "read_image"]
+__all__ = ["class_folders", "describe_files", "find_images", "find_other_files", "images_by_class", "read_image"]
 
 _NOT_DECODED = {"BUFR", "EPS", "GRIB", "HDF5", "MPEG", "WMF"}
 """Pillow recognises these formats, but cannot decode them by itself."""
@@ -72,11 +71,10 @@ def images_by_class(folder: Path) -> tuple[dict[str, list[Path]], list[Path]]:
     return classes, skipped
 
 
-def labelled_images(
-    context: LearnerContext, folder: Path, classes: Sequence[str]
-) -> tuple[list[Path], NDArray[np.int64]]:
-    """Return the images in `folder`, and for each the index of its subfolder's name in `classes`. Skipped files are
-    counted in the log. If some of them are images, such as HEIC photos, the learner reports the warning `RowsDropped`.
+def class_folders(context: LearnerContext, folder: Path, classes: Sequence[str]) -> dict[Path, int]:
+    """Check a site's folder, and return each subfolder that has images, with the index of its name in `classes`.
+    Skipped files are counted in the log. If some of them are images, such as HEIC photos, the learner reports the
+    warning `RowsDropped`.
 
     Raises ValueError as `images_by_class` does, if there are no images, or if a subfolder with images is not among
     `classes`.
@@ -94,9 +92,7 @@ def labelled_images(
             f"{folder} has the classes {listed(unknown)}, which are not among {listed(classes)}; add them to the "
             "classes in the learner's code, or rename their folders"
         )
-    files = [file for images in found.values() for file in images]
-    labels = np.repeat([classes.index(name) for name in found], [len(images) for images in found.values()])
-    return files, labels.astype(np.int64)
+    return {folder / images[0].relative_to(folder).parts[0]: classes.index(name) for name, images in found.items()}
 
 
 def read_image(file: Path) -> Image.Image:

@@ -49,7 +49,7 @@ def _classes_of_site(folder: Path) -> list[str]:
     try:
         found, skipped = images_by_class(folder)
     except ValueError as error:
-        raise click.UsageError(f"{error}. Give --data once for each site") from error
+        raise click.UsageError(f"{error}. You can repeat --data for each site") from error
     except OSError as error:
         raise click.UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
     click.echo(f"{folder}: {plural(sum(map(len, found.values())), 'image')}")

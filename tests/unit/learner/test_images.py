@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from PIL import Image, features
 
-from metisfl_learner.images import describe_files, find_images, images_by_class, labelled_images, read_image
+from metisfl_learner.images import class_folders, describe_files, find_images, images_by_class, read_image
 
 HEIC = b"\0\0\0\x18ftypheic\0\0\0\0mif1heic" + bytes(100)
 
@@ -82,17 +82,17 @@ def test_a_damaged_image_is_named_instead_of_skipped(tmp_path):
 
 
 def test_a_site_numbers_the_classes_as_all_others(tmp_path):
-    files = [save(tmp_path / "site" / name) for name in ("cat/1.png", "cat/more/2.png")]
+    save(tmp_path / "site" / "cat" / "1.png")
     save(tmp_path / "elsewhere" / "1.png")
     (tmp_path / "site" / "e\u0301lan").symlink_to(tmp_path / "elsewhere")
     (tmp_path / "site" / "cat" / "Thumbs.db").write_text("no image")
     context = Mock()
-    found, labels = labelled_images(context, tmp_path / "site", ["ant", "\u00e9lan", "cat"])
-    assert (found[:2], labels.tolist()) == (files, [2, 2, 1])
+    found = class_folders(context, tmp_path / "site", ["ant", "\u00e9lan", "cat"])
+    assert found == {tmp_path / "site" / "cat": 2, tmp_path / "site" / "e\u0301lan": 1}
     context.warn.assert_not_called()
 
     (tmp_path / "site" / "cat" / "3.heic").write_bytes(HEIC)
     with pytest.raises(ValueError, match="has the classes cat, which are not among"):
-        labelled_images(context, tmp_path / "site", ["\u00e9lan"])
+        class_folders(context, tmp_path / "site", ["\u00e9lan"])
     assert context.warn.call_args.args[0] == "RowsDropped"
     assert "1 file (1 .heic)" in context.warn.call_args.kwargs["private"]

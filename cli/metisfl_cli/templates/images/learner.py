@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from metisfl_learner.adapters.torch import TorchLearner
-from metisfl_learner.images import labelled_images, read_image
+from metisfl_learner.images import class_folders, find_images, read_image
 
 SIZE = 32
 
@@ -33,7 +33,12 @@ def load_image(file):
 class MyLearner(TorchLearner):
     def __init__(self, context):
         folder = Path(context.parameters["data"])
-        files, labels = labelled_images(context, folder, CLASSES)
+        files = []
+        labels = []
+        for subfolder, label in class_folders(context, folder, CLASSES).items():
+            for file in find_images(subfolder):
+                files.append(file)
+                labels.append(label)
 
         # A file's content decides whether it is in the held-out fifth, and who trains on it. Copies of an image thus
         # stay together, and no image changes sides when you add others and continue the run.
@@ -47,7 +52,7 @@ class MyLearner(TorchLearner):
             raise ValueError(f"{folder} has too few images for each learner to train and to test; add more")
 
         def load(rows):
-            return torch.stack([load_image(files[row]) for row in rows]), torch.from_numpy(labels[rows])
+            return torch.stack([load_image(files[row]) for row in rows]), torch.tensor(labels)[rows]
 
         self.input_names = {"classes": CLASSES}  # The model's file stores them for predict.py.
         super().__init__(
