@@ -601,6 +601,9 @@ class Learner(ABC):
     """False if `initial_weights` returns weights that were trained on this learner's data. Such weights are used only
     to find the names, shapes and dtypes of the tensors, and are never sent as the initial global model."""
 
+    has_personal_weights: bool = False
+    """Set this to True if you implement `personal_weights`. Adapters set it if the model has personal tensors."""
+
     def __init__(self, context: LearnerContext) -> None:
         self.context = context
 
@@ -643,6 +646,15 @@ class Learner(ABC):
         federation uses. This method is called only if the learner's own frozen tensors differ from `weights`. The
         arrays in `weights` are read-only memory maps of a file, so copy them into your model."""
         raise NotImplementedError(f"{type(self).__name__} has frozen_weights() and no load_frozen_weights()")
+
+    def personal_weights(self) -> Weights:
+        """Return the tensors that this site trains for itself and never sends, under their names in the model.
+
+        If `has_personal_weights` is true, this method is called when the site has received the final model. The learner
+        process then stores that model and these tensors at the site, in the file `personal.safetensors`. If you export
+        that file, `export_model` gets these tensors among its `weights`.
+        """
+        return {}
 
     @abstractmethod
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:

@@ -185,6 +185,21 @@ def test_state_survives_a_restart_and_a_repeated_round_counts_once(make_context:
     assert calls == [1, 2, 2, 3]
 
 
+def test_arrays_in_the_state_are_personal_tensors(make_context: Make) -> None:
+    with_head = ClientApp()
+
+    @with_head.train()
+    def train_head(message: Message, context: Context) -> Message:
+        context.state["head"] = ArrayRecord({"weight": Array(np.arange(2.0))})
+        return train(message, context)
+
+    learner = FlowerLearner(make_context(), with_head, START)
+    assert not learner.has_personal_weights
+    learner.train(START, task(1))
+    assert learner.has_personal_weights
+    np.testing.assert_equal(learner.personal_weights(), {"head.weight": [0, 1]})
+
+
 def test_state_has_the_evaluations_but_not_the_trial(make_context: Make) -> None:
     counting = ClientApp()
 

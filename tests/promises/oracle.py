@@ -29,7 +29,7 @@ FIELDS = {
     "EnrollRequest": "certificateRequest ordinal instance",
     "JoinRequest": "protocolVersion group ordinal framework softwareVersion codecs compressions capabilities "
     "keyFingerprint codeSha256 wantsModel onlyToLeave",
-    "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed",
+    "LearnerMessage": "ready heartbeat evaluation failure masking warnings delayed hasPersonalTensors",
     "Ready": "leaseId trainExamples testExamples layout heldTasks runningTask unsent inputNames offersEarlierLayout",
     "Heartbeat": "activity taskId progress",
     "DelayedHeartbeat": "heartbeat ageMilliseconds",

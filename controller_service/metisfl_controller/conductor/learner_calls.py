@@ -156,8 +156,7 @@ class LearnerCalls:
             encryption=encryption_of(spec, committed.key_fingerprint),
         )
         conductor.transport.tell(terms)
-        if learner.wants_model:
-            terms.sends_model = conductor.handover.allowed
+        terms.sends_model = conductor.handover.allowed
         if conductor.statistics is not None:
             terms.statistics = conductor.statistics.for_join
             terms.stable_split = conductor.statistics.splits.is_stable(learner)
@@ -189,6 +188,9 @@ class LearnerCalls:
         """Any message after Ready. Raises UploadError if it is invalid."""
         conductor = self._conductor
         self.warn(learner, message.warnings)
+        if message.has_personal_tensors:
+            learner.wants_model = True
+            conductor.registry.has_personal_tensors = True
         for each in message.delayed[-MAX_DELAYED_HEARTBEATS:]:
             conductor.connections.heartbeat(learner, each.heartbeat, each.age_milliseconds / 1000)
         match message.WhichOneof("message"):

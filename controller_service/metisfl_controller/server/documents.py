@@ -120,6 +120,7 @@ def federation_document(
         if latest
         else None,
         best=committed.best,
+        has_personal_tensors=conductor.registry.has_personal_tensors,
         compiling=KernelProgress(ready=compiling.ready, needed=compiling.needed) if compiling else None,
         output=conductor.delivery.document,
         privacy=conductor.privacy.document,

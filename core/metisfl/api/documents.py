@@ -319,6 +319,9 @@ class FederationDocument(_Document):
         "first round, and if participants are secret",
     )
     best: BestVersion | None = Field(default=None, description="The best version so far, if one is kept")
+    has_personal_tensors: bool = Field(
+        default=False, description="Whether learners have reported personal tensors, which the global model lacks"
+    )
     compiling: KernelProgress | None = Field(
         default=None, description="Numbers of compiled and required kernels, during a machine's first run"
     )

@@ -25,6 +25,12 @@ _ORDER = "metisfl.order"
 PREPARATION_FILE = "metisfl-preparation.json"
 """In the folder of an export, whose model has no place for metadata."""
 
+PERSONAL_FILE = "personal.safetensors"
+"""The complete model of one site: the final model with that site's personal tensors."""
+
+PUBLISHED_FOLDER = "published"
+"""The folder in a learner's state directory that gets its final models, unless the site has chosen another."""
+
 
 class Model(dict[str, NDArray[Any]]):
     """A trained model: names of tensors to arrays, in the model's order."""

@@ -227,6 +227,7 @@ def _with_status(outcome: Outcome, document: FederationDocument, now: datetime) 
         warnings=document.warnings,
         trained_on=document.trained_on,
         privacy=document.privacy,
+        has_personal_tensors=document.has_personal_tensors,
         errors={metric.name: metric.error for metric in document.metrics if metric.error is not None},
     )
 

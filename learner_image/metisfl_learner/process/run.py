@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 import grpc.aio
 
@@ -20,6 +21,7 @@ from metisfl.script_command import ENTRYPOINT as SCRIPT
 from metisfl.sites.outcome import LEAVING_FILE, TOLD, UNREACHABLE_FILE, JoinOutcome
 from metisfl.wire.capabilities import announced
 from metisfl.wire.limits import PROTOCOL_VERSION
+from metisfl.wire.model_files import PUBLISHED_FOLDER
 from metisfl.wire.rpc import AGGREGATOR
 from metisfl.wire.transport import supported_codecs, supported_compressions
 from metisfl_learner.checks.example_sets.records import TrainedExamples, compare_with_peers
@@ -29,6 +31,7 @@ from metisfl_learner.connection.retry import Retries
 from metisfl_learner.context.persons import SitePersons
 from metisfl_learner.exits import ExitCode, FatalError, unexpected
 from metisfl_learner.learner import Capability, Learner
+from metisfl_learner.privacy.ledger import Ledger
 from metisfl_learner.privacy.rules import PolicyError
 from metisfl_learner.process.garbage import rare_collections
 from metisfl_learner.process.settings import Settings
@@ -89,15 +92,10 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             if not await report(client, _report_request(settings), "", why):
                 raise FatalError(ExitCode.UNREACHABLE, "the controller could not be told that this site declines")
             return JoinOutcome.STOPPED, TOLD
-        folder = settings.output_dir
-        if folder is None and (settings.entrypoint == SCRIPT or settings.group_model) and settings.state_dir:
-            folder = settings.state_dir / "published"  # A script's loop ends with the published model.
-        output = None
-        if folder is not None:
-            with_best = settings.output_dir is not None
-            output = ModelOutput(
-                folder, settings.model_key, gate.ledger, log, settings.group_model, with_best=with_best
-            )
+        create_output = _output_factory(settings, gate.ledger, log)
+        # A script's loop ends with the published model.
+        wants_model = settings.output_dir or settings.entrypoint == SCRIPT or settings.group_model
+        output = create_output() if create_output and wants_model else None
         where = "" if settings.outcome_file is None else _AT_A_SITE
         try:
             check_entrypoint(gate, settings)
@@ -128,6 +126,7 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             share_errors=settings.share_errors,
             gate=gate,
             output=output,
+            personal_output=create_output,
             on_contact=lambda reached: _note_contact(settings, reached),
         )
         error_text, reason = "", pb.LEAVE_REASON_UNSPECIFIED
@@ -147,7 +146,18 @@ async def run_learner(settings: Settings, worker: Worker) -> tuple[JoinOutcome, 
             if not await client.try_to_leave(session.lease, error_text, reason):
                 await _report_stop(client, settings, reason)
     outcome = JoinOutcome.COMPLETE if state == JoinOutcome.COMPLETE else JoinOutcome.FAILED
-    return outcome, "; ".join(filter(None, [message or state, output.result if output else ""]))
+    return outcome, "; ".join(filter(None, [message or state, session.output.result if session.output else ""]))
+
+
+def _output_factory(settings: Settings, ledger: Ledger, log: logs.ContextLogger) -> Callable[[], ModelOutput] | None:
+    """Returns a function that creates the folder for the final model; None if the learner has no place for one."""
+    folder = settings.output_dir
+    if folder is None and settings.state_dir is not None:
+        folder = settings.state_dir / PUBLISHED_FOLDER
+    if folder is None:
+        return None
+    with_best = settings.output_dir is not None
+    return partial(ModelOutput, folder, settings.model_key, ledger, log, settings.group_model, with_best=with_best)
 
 
 def _code(settings: Settings) -> Code:

@@ -49,7 +49,8 @@ class Tensors(StrEnum):
     INITIAL = "initial"
     FROZEN = "frozen"
     TRAINED = "trained"
-    """These three are written by rank 0."""
+    PERSONAL = "personal"
+    """These four are written by rank 0."""
     GLOBAL = "global"
     GLOBAL_FROZEN = "global-frozen"
 

@@ -67,6 +67,7 @@ class ScriptLearner(Learner):
         self.train_examples, self.test_examples = described["examples"], described["test_examples"]
         self._examples = self._job.examples()
         self.not_trainable, self.ties = described["not_trainable"], described["ties"]
+        self.has_personal_weights = bool(described.get("personal"))
         context.layouts.differ = described.get("has_earlier_layout", False)
         context.layouts.can_mix = described.get("can_mix_layouts", False)
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
@@ -108,6 +109,13 @@ class ScriptLearner(Learner):
 
     def load_frozen_weights(self, weights: Weights) -> None:
         self._frozen, self._frozen_pending = weights, True
+
+    def personal_weights(self) -> Weights:
+        progress = Progress()
+        if not self._job.running:
+            self._restart(progress)
+        self._job.ask({"kind": "personal", "restore": self._state_to_restore()}, "after its last round", progress)
+        return self._read(Tensors.PERSONAL, self._described["personal"])
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         result = self.train_without_copy(weights, task)
@@ -203,7 +211,10 @@ class ScriptLearner(Learner):
         frozen, self._frozen_pending = self._frozen_pending, False
         if frozen:
             self._write(Tensors.GLOBAL_FROZEN, self._frozen)
-        return {"frozen": frozen, "restore": self._states.current() if self._keeps else ""}
+        return {"frozen": frozen, "restore": self._state_to_restore()}
+
+    def _state_to_restore(self) -> str:
+        return self._states.current() if self._keeps else ""
 
     def _start(self) -> None:
         self._job = Job(self._command, self.context, self._states)

@@ -179,6 +179,9 @@ class Loop:
                 return
             if request["kind"] == "train":
                 yield from self._train(number, model, request)
+            elif request["kind"] == "personal":
+                self._send(Tensors.PERSONAL, model, model.personal)
+                self._reply(number, {})
             else:
                 assert self._evaluate is not None
                 with model.evaluating(), self._kept.evaluating() if self._kept else nullcontext():
@@ -203,6 +206,7 @@ class Loop:
         self._send(Tensors.FROZEN, model, model.frozen)
         names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
         layout = {**names, "has_earlier_layout": model.has_earlier_layout, "can_mix_layouts": model.can_mix_layouts}
+        layout["personal"] = model.personal
         if self._kept is not None:
             self._kept.begin(model, self._rank, ranks)
         keeping = {"keeps": self._kept is not None, "rewinds": self._kept is None or self._kept.rewinds}
@@ -216,6 +220,8 @@ class Loop:
         with refusals(self._exchange):
             if self._kept is not None:
                 self._kept.restore(request["restore"], trains=request["kind"] == "train")
+            if request["kind"] == "personal":
+                return request
             if request["frozen"]:
                 self._load(model, Tensors.GLOBAL_FROZEN)
             self._load(model, Tensors.GLOBAL)

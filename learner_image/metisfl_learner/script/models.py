@@ -22,6 +22,7 @@ class Model(Protocol):
 
     sent: Sequence[str]
     frozen: Sequence[str]
+    personal: Sequence[str]
     not_trainable: Sequence[str]
     ties: Mapping[str, str]
     sharded: bool
@@ -97,6 +98,7 @@ class Arrays:
     """A dictionary of NumPy arrays. One array under two names is tied. Read-only arrays are frozen, and so are integers
     that a mean could change, unless they are in `not_trainable`."""
 
+    personal: Sequence[str] = ()
     sharded = False
     can_mix_layouts = False
 

@@ -94,9 +94,11 @@ class Session:
         share_errors: bool = False,
         gate: Gate | None = None,
         output: ModelOutput | None = None,
+        personal_output: Callable[[], ModelOutput] | None = None,
         on_contact: Callable[[bool], None] = lambda _: None,
     ) -> None:
-        """`needs`: capabilities that the controller must have. `output`: gets the published model."""
+        """`needs`: capabilities that the controller must have. `output`: gets the published model.
+        `personal_output`: creates an output if there is none, and the learner turns out to have personal tensors."""
         self.lease = Lease()
         self._gate = gate or Gate()
         self._needs = [*needs, *self._gate.safeguards.needs]
@@ -104,7 +106,9 @@ class Session:
         self._request = request
         request.key_fingerprint = self._gate.safeguards.key_fingerprint
         request.wants_model = output is not None
-        self._output = output
+        self.output = output
+        self._personal_output = personal_output
+        self._joined = pb.JoinResponse()
         self._prepare = prepare
         self._worker = worker
         self._log = log
@@ -133,8 +137,7 @@ class Session:
                 watching.cancel()
                 if self._runner is not None:
                     self._runner.cancel_all()
-                    if self._output is not None and self._output.stored is not None:
-                        await self._runner.publish(self._output.stored)
+                    await self._use_final_model(self._runner)
                     await self._runner.notify_end(reason)
             return reason
         except BaseExceptionGroup as errors:
@@ -144,6 +147,30 @@ class Session:
             # This is how the learner's code learns that its result is no longer needed.
             if self._runner is not None:
                 self._runner.cancel_all()
+
+    async def _use_final_model(self, runner: TaskRunner) -> None:
+        """Complete the final model with any personal tensors, and give it to a script. Raises FatalError."""
+        output = self.output
+        if output is None or output.stored is None:
+            return
+        try:
+            if runner.has_personal_tensors:
+                await runner.store_personal_model(output.stored, output.version, output.personal_file)
+                output.note_personal_model()
+        finally:
+            await runner.publish(output.stored)
+
+    def _add_personal_output(self) -> None:
+        """Raises FatalError."""
+        if self.output is not None or self._personal_output is None:
+            return
+        if not self._joined.HasField("sends_model"):
+            # A controller of an earlier release would not wait for the download.
+            self._log.warning("this site's complete model is not stored; to get it, join with --output")
+            return
+        self.output = self._personal_output()
+        self.output.joined(self._joined)
+        self._request.wants_model = True
 
     async def _serve(self, group: asyncio.TaskGroup) -> str:
         while True:
@@ -158,10 +185,12 @@ class Session:
                         continue
                 lease = await self.lease.current()
                 stop = await self._run_stream(self._runner, lease)
-                if self._output is not None:
+                if self._runner.has_personal_tensors:
+                    self._add_personal_output()
+                if self.output is not None:
                     # If this is interrupted, the controller sends STOP again on the next stream.
                     self._runner.cancel_all()
-                    await self._output.receive(self._client, lease.id, stop.task)
+                    await self.output.receive(self._client, lease.id, stop.task)
                 return stop.reason
             except _RenewedError:
                 self._log.info("the certificate was renewed: reconnecting")
@@ -255,8 +284,9 @@ class Session:
         self._log = self._log.bind(learner=response.learner_id, federation=response.federation)
         self._log.info("joined, share %d of %d", response.partition.index + 1, response.partition.count)
         self.lease.renew(response.lease)
-        if self._output is not None:
-            self._output.joined(response)
+        self._joined = response
+        if self.output is not None:
+            self.output.joined(response)
         return response
 
     async def _set_up(self, terms: Terms) -> PreparedLearner:
@@ -325,6 +355,7 @@ class Session:
         while True:
             queued = await self._outbox.get(delayed.due_at - time.monotonic())
             message, now = warnings.attach(queued or runner.heartbeat()), time.monotonic()
+            message.has_personal_tensors = runner.has_personal_tensors and self._personal_output is not None
             if self._trains and message.HasField("evaluation"):
                 # The training has begun by now. In short rounds, the learner would otherwise always seem to evaluate.
                 delayed.delay(runner.heartbeat(), now)

@@ -17,6 +17,7 @@ from metisfl.host.files import remove_left_overs, replacing
 from metisfl.logs import ContextLogger
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl.sites.outcome import BEST_FILE, MODEL_FILE
+from metisfl.wire.model_files import PERSONAL_FILE
 from metisfl_learner.connection.client import ControllerClient, StreamClosedError
 from metisfl_learner.connection.transfers import FrozenDownload, TransferError
 from metisfl_learner.exits import ExitCode, FatalError
@@ -60,6 +61,7 @@ class ModelOutput:
         """Raises FatalError now if the folder cannot be written, and not at the end of the federation."""
         self._file = folder / MODEL_FILE
         self._best_file = folder / BEST_FILE if with_best else None
+        self.personal_file = folder / PERSONAL_FILE
         self._link = link
         self._key = key
         self._ledger = ledger
@@ -71,6 +73,8 @@ class ModelOutput:
         self._why_not = ""
         self.stored: Path | None = None
         """The file, once it has the final model."""
+        self.version: int | None = None
+        """The version of that model; None if the site's aggregator has received it."""
         self.result = ""
         """What has become of the model, once the federation has ended."""
         try:
@@ -112,6 +116,7 @@ class ModelOutput:
         except OSError as error:
             raise self._unwritable(error) from error
         self.stored = self._file
+        self.version = stop.published.version
         self.result = "; ".join(result for _, result in self._fetched.values())
 
     async def _fetch(self, client: ControllerClient, lease_id: str, published: pb.PublishedModel, file: Path) -> None:
@@ -129,6 +134,12 @@ class ModelOutput:
         result = f"version {published.version} is stored in {file}, SHA-256 {sha256}"
         self._fetched[file] = (published, result)
         self._log.info("%s", result)
+
+    def note_personal_model(self) -> None:
+        """The learner has written `personal_file`."""
+        where = f"the complete model with this site's personal tensors is stored in {self.personal_file}"
+        self.result = "; ".join(filter(None, [self.result, where]))
+        self._log.info("%s", where)
 
     async def _continue(self, client: ControllerClient, lease_id: str, download: _Download) -> None:
         before = download.arriving.received

@@ -23,6 +23,7 @@ from metisfl_learner.compat.members import documented
 from metisfl_learner.connection.client import ControllerClient
 from metisfl_learner.connection.lease import Lease
 from metisfl_learner.connection.persistent_transfers import PersistentTransfers, RefusedError
+from metisfl_learner.exits import ExitCode, FatalError
 from metisfl_learner.learner import Learner, TaskCancelled
 from metisfl_learner.privacy.gate import Gate
 from metisfl_learner.privacy.protection import Protection
@@ -51,6 +52,7 @@ from metisfl_learner.session.task_tracker import (
 from metisfl_learner.session.upload_outcomes import UploadOutcomes
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.tasks.failures import failure_of
+from metisfl_learner.tasks.personal_model import write_personal_model
 from metisfl_learner.tasks.steps import TaskSteps
 from metisfl_learner.updates.results import Result
 from metisfl_learner.user_code.checks import LearnerError
@@ -111,6 +113,11 @@ class TaskRunner:
     def idle(self) -> bool:
         """Whether there is neither a task nor an upload in progress."""
         return self._running is None and not self._uploads
+
+    @property
+    def has_personal_tensors(self) -> bool:
+        """A learner may only get them in a training."""
+        return self._prepared.learner.has_personal_weights is True
 
     def ready(self, lease_id: str) -> pb.LearnerMessage:
         """The first message of a new Tasks stream. From now on, results are sent as soon as they are finished."""
@@ -200,6 +207,14 @@ class TaskRunner:
         self._outcomes.cancel()
         self._cancel_task()
         self._cancel_uploads()
+
+    async def store_personal_model(self, published: Path, version: int | None, target: Path) -> None:
+        """Write the final model with the personal tensors, after any cancelled task has ended. Raises FatalError."""
+        try:
+            async with asyncio.timeout(PUBLISH_FACTOR * self._prepared.context.cancel_seconds):
+                await self._worker.run(lambda: write_personal_model(self._prepared, published, version, target))
+        except (LearnerError, OSError) as error:
+            raise FatalError(ExitCode.LEARNER_FAILED, f"{target} was not written: {explain(error)}") from error
 
     async def publish(self, file: Path) -> None:
         """Give a script the final model. It may first have to finish a cancelled task, or start again."""

@@ -324,6 +324,15 @@ def _load_frozen(prepared: PreparedLearner, untied: Weights) -> None:
     _call("load_frozen_weights()", lambda: documented(prepared.learner).load_frozen_weights(weights))
 
 
+def personal_weights(prepared: PreparedLearner) -> Weights:
+    """The learner's personal tensors, as the task in progress would start with them. Raises LearnerError."""
+    if not prepared.learner.has_personal_weights:
+        return {}
+    return checks.copy_of(
+        "personal_weights()", _call("personal_weights()", documented(prepared.learner).personal_weights)
+    )
+
+
 def export(prepared: PreparedLearner, weights: Weights, frozen_weights: Weights, folder: Path, *, merge: bool) -> None:
     """Let the learner write a trained model. As in a federation, it only gets frozen tensors that differ from its own.
     Raises LearnerError."""

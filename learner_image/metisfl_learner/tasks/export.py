@@ -5,36 +5,42 @@ from __future__ import annotations
 from pathlib import Path
 
 from metisfl.text import shortened
+from metisfl.wire.layout import TensorSpec
 from metisfl.wire.model_files import Model
 from metisfl.wire.wrapped_names import counterparts
-from metisfl_learner.tasks.execution import PreparedLearner, export
+from metisfl_learner.learner import Weights
+from metisfl_learner.tasks.execution import PreparedLearner, export, personal_weights
 from metisfl_learner.user_code.checks import Description, LearnerError
 
 
 def export_model(prepared: PreparedLearner, model: Model, folder: Path, *, merge: bool) -> None:
-    """`model`: a published model, with frozen and tied tensors. Raises LearnerError."""
+    """`model`: a published model, with frozen and tied tensors, or a site's complete one. Raises LearnerError."""
     learner, description = prepared.learner, prepared.description
-    model = _with_own_names(description, model)
-    if problems := _differences(description, model):
+    personal = personal_weights(prepared)
+    model = _with_own_names(description, model, personal)
+    personal = {name: array for name, array in personal.items() if name in model}
+    if problems := _differences(description, model, personal):
         raise LearnerError(f"the model does not fit {type(learner).__name__}: {'; '.join(shortened(problems, 3))}")
     sent = {tensor.name: model[tensor.name] for tensor in description.layout.tensors}
+    sent |= {name: model[name] for name in personal}
     frozen = description.unsent.frozen.layout.tensors if description.unsent.frozen else ()
     export(prepared, sent, {tensor.name: model[tensor.name] for tensor in frozen}, folder, merge=merge)
     if not any(folder.iterdir()):
         raise LearnerError("export_model() wrote nothing to the folder that it was given")
 
 
-def _with_own_names(description: Description, model: Model) -> Model:
+def _with_own_names(description: Description, model: Model, personal: Weights) -> Model:
     """The model may come from learners with other wrappers."""
-    names = counterparts(model, description.unsent.names(description.layout))
+    names = counterparts(model, [*description.unsent.names(description.layout), *personal])
     result = Model({names.get(name, name): array for name, array in model.items()})
     result.input_names = model.input_names
     return result
 
 
-def _differences(description: Description, model: Model) -> list[str]:
+def _differences(description: Description, model: Model, personal: Weights) -> list[str]:
     """Frameworks skip tensors that they do not know, so the export would silently have untrained weights."""
     tensors = description.unsent.whole(description.unsent.agreed(description.layout, without_ties=True)[0])
+    tensors |= {name: TensorSpec(name, array.dtype.name, array.shape) for name, array in personal.items()}
     return [
         *(f"it has no tensor '{name}'" for name in tensors if name not in model),
         *(f"the learner has no tensor '{name}'" for name in model if name not in tensors),

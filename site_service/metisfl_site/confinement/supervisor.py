@@ -24,6 +24,7 @@ from metisfl.sites.outcome import BEST_FILE, MODEL_FILE, OUTCOME_FILE, JoinOutco
 from metisfl.sites.record import Record
 from metisfl.spec.fields import SpecModel
 from metisfl.variables import LearnerVariable
+from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.local.processes import watchdog
 from metisfl_site.confinement import kernel, system
 from metisfl_site.confinement.gaps import ConfinementError, Gap, check_accepted, described
@@ -43,8 +44,6 @@ NO_CUDA = (
     "warning: a confined script cannot name its threads, so CUDA may find no GPU, and the script may train on the CPU "
     "instead. Run the site as another user than root"
 )
-
-_PUBLISHED = "published"
 
 
 class Confinement(SpecModel):
@@ -80,7 +79,7 @@ class Inside:
         variables = {"USER": "metisfl", "HF_HUB_OFFLINE": "1", **system.variables(around), **self.own_variables}
         variables.pop(LearnerVariable.PARK_AFTER_STOP, None)
         if LearnerVariable.OUTPUT_DIR in variables:
-            variables[LearnerVariable.OUTPUT_DIR] = str(self.state_dir / _PUBLISHED)
+            variables[LearnerVariable.OUTPUT_DIR] = str(self.state_dir / PUBLISHED_FOLDER)
         if "HF_HOME" in variables:
             # Models are read from the site's cache. Data sets, modules and their locks are written to the study's home.
             variables.setdefault("HF_HUB_CACHE", str(Path(variables.pop("HF_HOME"), "hub")))
@@ -234,12 +233,12 @@ def _finish(status: int, state_dir: Path, output: Path | None) -> int:
     """Ends as the learner has: by its signal, or else with the returned status."""
     if output is not None:
         try:
-            if os.path.lexists(state_dir / _PUBLISHED / MODEL_FILE) and output != state_dir / _PUBLISHED:
+            if os.path.lexists(state_dir / PUBLISHED_FOLDER / MODEL_FILE) and output != state_dir / PUBLISHED_FOLDER:
                 (output / BEST_FILE).unlink(missing_ok=True)  # It belongs to the model that is replaced.
-            for name in (MODEL_FILE, BEST_FILE):
+            for name in (MODEL_FILE, BEST_FILE, PERSONAL_FILE):
                 _deliver(state_dir, output / name)
         except OSError as error:
-            _say(problem := f"the model cannot be moved from {state_dir / _PUBLISHED} to {output}: {error}")
+            _say(problem := f"the model cannot be moved from {state_dir / PUBLISHED_FOLDER} to {output}: {error}")
             status = LearnerExit.SETTINGS
             with suppress(OSError):
                 write_outcome(state_dir / OUTCOME_FILE, JoinOutcome.ERROR, problem)
@@ -259,7 +258,7 @@ def _has_ended(state_dir: Path) -> bool:
 
 def _deliver(state_dir: Path, target: Path) -> None:
     """The learner cannot write the output folder, which may hold its policy."""
-    source = state_dir / _PUBLISHED / target.name
+    source = state_dir / PUBLISHED_FOLDER / target.name
     if source == target or not os.path.lexists(source):
         return
     folder = os.open(source.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)

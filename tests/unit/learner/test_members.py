@@ -32,8 +32,8 @@ FIRST = {
 
 LATER = {
     "Learner": "check_one_batch evaluate_before_training evaluate_without_training example_sets export_model "
-    "federation_ended frozen_weights has_untrained_weights input_names load_frozen_weights ties train_labels "
-    "train_without_copy",
+    "federation_ended frozen_weights has_personal_weights has_untrained_weights input_names load_frozen_weights "
+    "personal_weights ties train_labels train_without_copy",
     "TorchLearner": "loss_terms outputs_and_targets set_examples",
     "NumpyLearner": "set_examples",
 }
@@ -77,7 +77,7 @@ def test_later_members_are_only_read_through_the_view():
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load) and node.attr in NAMES
         # Any value has a truth value.
-        if node.attr != "has_untrained_weights" and ast.unparse(node.value).endswith(("learner", "self"))
+        if not node.attr.startswith("has_") and ast.unparse(node.value).endswith(("learner", "self"))
         if node.attr != "input_names" or file.parent.name != "tables"
     ]
     assert not read

@@ -583,7 +583,9 @@ class JoinResponse(_message.Message):
     stable_split: _builtins.bool
     """Rows of the table are held out by their content. Otherwise by their position, as in release 0.2."""
     sends_model: _builtins.bool
-    """The answer to JoinRequest.wants_model. Controllers of earlier releases leave it out, and send no model."""
+    """Whether the learner may download the final model. Controllers of release 0.5.0 only answer JoinRequest.wants_model.
+    Those that cannot send the model leave it out.
+    """
     seed: _builtins.int
     """spec.training.seed, for the learner's constructor. Training.seed already depends on it."""
     has_contributed: _builtins.bool
@@ -973,6 +975,11 @@ class LearnerMessage(_message.Message):
     MASKING_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
     DELAYED_FIELD_NUMBER: _builtins.int
+    HAS_PERSONAL_TENSORS_FIELD_NUMBER: _builtins.int
+    has_personal_tensors: _builtins.bool
+    """Any message after Ready can say that the learner has personal tensors. It then wants the final model, as with
+    JoinRequest.wants_model, to store both in one file. A learner does not know this yet when it joins.
+    """
     @_builtins.property
     def ready(self) -> Global___Ready: ...
     @_builtins.property
@@ -1001,10 +1008,11 @@ class LearnerMessage(_message.Message):
         masking: Global___MaskingReply | None = ...,
         warnings: _abc.Iterable[Global___LearnerWarning] | None = ...,
         delayed: _abc.Iterable[Global___DelayedHeartbeat] | None = ...,
+        has_personal_tensors: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed", "evaluation", b"evaluation", "failure", b"failure", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delayed", b"delayed", "evaluation", b"evaluation", "failure", b"failure", "has_personal_tensors", b"has_personal_tensors", "heartbeat", b"heartbeat", "masking", b"masking", "message", b"message", "ready", b"ready", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["ready", "heartbeat", "evaluation", "failure", "masking"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015

@@ -24,6 +24,7 @@ from metisfl.host.files import remove_left_overs, write_private, write_text
 from metisfl.spec import Federation
 from metisfl.spec.reading.documents import yaml_text
 from metisfl.tls.pem import PemError
+from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.local.folder import stored_fields
 from metisfl_driver.local.folder.certificates import CertificateFolder
 from metisfl_driver.local.folder.changes import SettingChanges
@@ -183,6 +184,10 @@ class RunFolder:
 
     def learner_state(self, name: str) -> Path:
         return self.learner_states / name
+
+    def personal_models(self) -> list[Path]:
+        """The complete models that learners with personal tensors have written on this machine."""
+        return sorted(self.learner_states.glob(f"*/{PUBLISHED_FOLDER}/{PERSONAL_FILE}"))
 
     def group(self, aggregator: str) -> RunFolder:
         """The same for the controller and the learners of an aggregator."""

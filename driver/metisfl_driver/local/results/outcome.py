@@ -16,8 +16,11 @@ from metisfl.display.formatting import best_text, duration, evaluators_name, num
 from metisfl.display.warnings import closing_lines
 from metisfl.spec.termination import MetricSource
 from metisfl.text import plural
+from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_driver.display.analyses import analyses_lines
 from metisfl_driver.local.folder.run_folder import RunFolder
+
+_SHOWN_FILES = 5
 
 INTERRUPTED_EXIT = 130
 SCRIPT_UNFINISHED = "ScriptUnfinished"
@@ -65,6 +68,7 @@ class Outcome:
     """By their shown names. The summary has these instead of `metrics`, which are those of the last version."""
 
     baseline: TrivialBaseline | None = None
+    has_personal_tensors: bool = False
     analyses: AnalysesDocument | None = None
     results: Path | None = None
     report: Path | None = None
@@ -149,6 +153,8 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
     }
     lines += [f"  {name:<8} {shown_path(path)}{text}" for name, (path, text) in paths.items() if path and path.exists()]
     lines += [f"  output   {outcome.output}"] if outcome.output else []
+    if outcome.has_personal_tensors and outcome.model:
+        lines += _personal_lines(folder)
     if outcome.report and folder.publication.exists():
         lines.append(f"these results are for the study's team; rounded ones are in {shown_path(folder.publication)}")
     lines += closing_lines(outcome.warnings, outcome.shown_warnings)
@@ -164,8 +170,10 @@ def result_lines(outcome: Outcome, folder: RunFolder, resume_command: str) -> li
 def _metric_lines(outcome: Outcome) -> list[str]:
     """The metrics of the run's result, which is the best version if one is kept, and then the trivial baseline."""
     texts = {}
-    for name, metric in outcome.best_metrics.items():
-        texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
+    # Sites keep personal tensors only for the last version, so no file would have the metrics of the best one.
+    if not outcome.has_personal_tensors:
+        for name, metric in outcome.best_metrics.items():
+            texts[name] = _metric_text(metric.value, metric.error, metric.version, metric.pooled)
     if not texts:
         for name, value in _last_metrics(outcome).items():
             version = outcome.metric_versions.get(name)
@@ -205,6 +213,21 @@ def _model_files(outcome: Outcome) -> dict[str, tuple[Path | None, str]]:
     if outcome.metric_versions.get(name) == outcome.model_version:
         last += f", {name} {number(_last_metrics(outcome)[name])}"
     return {"best": best_file, "model": (outcome.model, f" ({last})")}
+
+
+def _personal_lines(folder: RunFolder) -> list[str]:
+    """Say where the models are that the metrics belong to."""
+    lines = ["the global model lacks the sites' personal tensors; the metrics are those of their complete models:"]
+    files = folder.personal_models()
+    lines += [f"  {shown_path(file)}" for file in files[:_SHOWN_FILES]]
+    if len(files) > _SHOWN_FILES:
+        lines.append(f"  and {len(files) - _SHOWN_FILES} more")
+    if not files:
+        lines.append(
+            f"  {PERSONAL_FILE} at each site that has received the final model, in the folder of `metisfl join "
+            f"--output` or in STATE_DIR/{PUBLISHED_FOLDER}"
+        )
+    return lines
 
 
 def shown_path(path: Path) -> str:

@@ -14,6 +14,7 @@ from flwr.app import ConfigRecord, Context, Message, MessageType, Metadata, Metr
 from flwr.client import Client, NumPyClient
 from flwr.clientapp import ClientApp
 
+from metisfl.wire.tensor_files import DTYPES
 from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.adapters.flower.app_settings import AppSettings
@@ -43,7 +44,9 @@ class FlowerLearner(Learner):
     You usually need not list the buffers of batch normalisation, because the learner detects them. If `weights` is a
     list of unnamed Keras arrays, however, the learner detects only buffers that still have their initial values.
 
-    Whatever the client stores in Flower's `context.state` is kept between rounds.
+    Whatever the client stores in Flower's `context.state` is kept between rounds. The arrays of its ArrayRecords count
+    as personal tensors: at the end, the site stores them with the final model in `personal.safetensors`, under the
+    names "RECORD.KEY". So `context.state["head"] = ArrayRecord(model.head.state_dict())` gives "head.weight".
 
     As in Flower's simulations, the client selects its share of the data with the keys "partition-id" and
     "num-partitions" of `context.node_config`. For the training settings that the client receives, see the method
@@ -106,6 +109,12 @@ class FlowerLearner(Learner):
 
     def initial_weights(self) -> Weights:
         return self._weights
+
+    def personal_weights(self) -> Weights:
+        arrays = {}
+        for record_name, record in self._kept.load().array_records.items():
+            arrays |= {f"{record_name}.{name}": array.numpy() for name, array in record.items()}
+        return {name: array for name, array in arrays.items() if array.dtype.name in DTYPES}
 
     def train(self, weights: Weights, task: TrainingTask) -> TrainingResult:
         task.report(0.0)
@@ -192,6 +201,8 @@ class FlowerLearner(Learner):
         config = self.config(task)
         self._context.run_config, self._context.state = config, self._kept.load()
         content = self._send(kind, self._records.request(kind, weights, config), task.round)
+        if self._context.state.array_records:
+            self.has_personal_weights = True
         return self._records.reply(kind, content, weights)
 
     def _own_weights(self) -> Sequence[Any]:

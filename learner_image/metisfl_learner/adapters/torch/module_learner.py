@@ -11,6 +11,7 @@ import numpy as np
 import torch
 from torch import nn
 
+from metisfl.wire.model_files import PERSONAL_FILE, PUBLISHED_FOLDER
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.stepped import stepped_tensors, warn_of_unsent
 from metisfl_learner.adapters.torch.batches import Collate, Examples, LoaderBatches, batches_of, labels_of
@@ -85,6 +86,8 @@ class ModuleLearner(Learner):
         if self.train_examples == 0 and not self.context.evaluator:
             raise ValueError("there are no training examples")
         self._personal = self._personal_tensors()
+        if self._personal is not None:
+            self.has_personal_weights = True
         self._declare_names("classes", class_names(self._train.dataset) or class_names(self._test.dataset))
 
     def initial_weights(self) -> Weights:
@@ -108,13 +111,19 @@ class ModuleLearner(Learner):
         self._load_tensors(weights)
         self._constants = None
 
+    def personal_weights(self) -> Weights:
+        return {} if self._personal is None else self._tensor_names.sent(self._personal.current())
+
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         self._training_batch_size = self._train.size(task)
         return self.evaluate(weights)
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
-        if personal := self._roles.personal:
-            raise ValueError(f"'{personal[0]}' is trained at each site and not sent, so the model is incomplete")
+        if missing := [name for name in map(self._tensor_names.of, self._roles.personal) if name not in weights]:
+            raise ValueError(
+                f"'{missing[0]}' is trained at each site and not sent, so the global model is incomplete; export a "
+                f"site's {PERSONAL_FILE}, which a local run has in learners/NAME/{PUBLISHED_FOLDER}"
+            )
         self._load_tensors(weights)
         export_module(self.model, folder, self.context, self._export_batch(), merge=merge)
 

@@ -58,6 +58,7 @@ class ScriptModule:
         self.can_mix_layouts = self.has_earlier_layout and trains_in_earlier_release(module)
         self.sent: Sequence[str] = [names.of(name) for name in found.sent]
         self.frozen: Sequence[str] = [names.of(name) for name in found.frozen]
+        self.personal: Sequence[str] = [names.of(name) for name in found.personal]
         self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
         self.sharded = bool(self._sharded_tensors())

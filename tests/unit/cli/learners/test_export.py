@@ -113,6 +113,13 @@ def test_an_export_that_would_be_wrong_is_refused_and_leaves_no_file(export, arg
     assert not list(Path("exported").glob("*"))
 
 
+def test_a_sites_complete_model_is_exported_with_its_personal_tensors(export):
+    assert "'1.bias' has shape (3,)" in export("Personal", **{"1.bias": torch.zeros(3)}).output
+    result = export("Personal")
+    assert result.exit_code == 0, result.output
+    torch.testing.assert_close(torch.load("exported/model.pt"), TRAINED, rtol=0, atol=0)
+
+
 def test_a_learner_with_the_same_frozen_tensors_need_not_load_them(export):
     tensors = dict.fromkeys(TRAINED) | {"w": torch.arange(2.0), "head": torch.arange(2.0), "base": torch.ones(2)}
     result = export("Tied", **tensors)

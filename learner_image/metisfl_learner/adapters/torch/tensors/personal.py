@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import numpy as np
 from torch import nn
 
 from metisfl_learner.adapters.kept_arrays import KeptArrays
 from metisfl_learner.adapters.torch.tensors import weights as state
-from metisfl_learner.learner import LearnerContext
+from metisfl_learner.learner import LearnerContext, Weights
 
 
 class PersonalTensors:
@@ -22,11 +23,24 @@ class PersonalTensors:
         if self._kept.load(initial) is initial:
             self._kept.save(initial)
         self._like = initial
+        self._is_restored = False
 
     def restore(self) -> None:
         """Load the values that the task in progress starts from into the module."""
-        state.load(self._module, dict(zip(self._names, self._kept.load(self._like), strict=True)))
+        state.load(self._module, self._saved())
+        self._is_restored = True
+
+    def current(self) -> Weights:
+        """The values with which the task in progress would evaluate."""
+        if not self._is_restored:
+            in_module = state.weights_of(self._module, self._names)
+            if not all(map(np.array_equal, in_module.values(), self._like)):
+                return in_module  # A subclass has trained them in a loop of its own, which saves nothing.
+        return self._saved()
 
     def keep(self) -> None:
         """Save the module's values after a complete training."""
         self._kept.save(list(state.views_of(self._module, self._names).values()))
+
+    def _saved(self) -> Weights:
+        return dict(zip(self._names, self._kept.load(self._like), strict=True))
