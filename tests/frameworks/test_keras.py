@@ -24,6 +24,7 @@ from tests.support.clinical import calibration_error, harrells_c
 keras = pytest.importorskip("keras", reason="needs the extra keras")
 
 from metisfl_learner.adapters.keras import KerasLearner, load_weights  # noqa: E402
+from metisfl_learner.adapters.keras.batches import TrainingData  # noqa: E402
 from metisfl_learner.adapters.keras.epochs import Position, spans  # noqa: E402
 from metisfl_learner.adapters.keras.evaluation_size import batch_size  # noqa: E402
 from metisfl_learner.adapters.keras.metrics import numbers  # noqa: E402
@@ -595,3 +596,45 @@ def test_the_cpu_beside_a_gpu_gets_a_warning(make_context: Context, monkeypatch:
         context = KerasLearner(make_context(**parameters), model, (X, Y), (X, Y)).context
         assert list(context.warnings.messages) == expected
         assert (context.placement.device, context.placement.mixed_precision) == ("cpu", "float16")
+
+
+class Recorded(keras.utils.PyDataset):
+    def __init__(self, sizes: list[int]) -> None:
+        super().__init__()
+        self.sizes = sizes
+        self.reads = 0
+
+    def __len__(self) -> int:
+        return len(self.sizes)
+
+    def __getitem__(self, number: int) -> Any:
+        self.reads += 1
+        return np.ones((self.sizes[number], 4), "float32"), np.eye(2, dtype="float32")[[0] * self.sizes[number]]
+
+
+def learner_of(context: LearnerContext, data: Any) -> KerasLearner:
+    model = keras.Sequential([keras.Input((4,)), keras.layers.Dense(2, "softmax")])
+    model.compile("sgd", "binary_crossentropy", metrics=["accuracy"])
+    return KerasLearner(context, model, data, ())
+
+
+def test_the_start_reads_a_fixed_number_of_batches(make_context: Context) -> None:
+    batches = Recorded([8] * 500 + [3])
+    assert learner_of(make_context(), batches).train_examples == 4003
+    assert batches.reads <= 16
+
+    examples = Recorded([1] * 1001)
+    data = pytest.importorskip("torch.utils.data")
+    loader = data.DataLoader(examples, 2, collate_fn=lambda rows: tuple(map(np.concatenate, zip(*rows, strict=True))))
+    assert learner_of(make_context(), loader).train_examples == 1001
+    assert examples.reads <= 32
+
+
+def test_batches_of_different_sizes_are_all_counted(make_context: Context) -> None:
+    sizes = list(range(1, 30))
+    assert learner_of(make_context(), Recorded(sizes)).train_examples == sum(sizes)
+
+
+def test_a_policy_finds_a_short_batch_that_the_start_has_not_read() -> None:
+    sizes = [8, 1, *[8] * 98]
+    assert TrainingData(Recorded(sizes)).without_short_batches(8).size.batch_sizes == (8,) * 99

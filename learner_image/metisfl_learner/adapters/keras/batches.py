@@ -26,8 +26,8 @@ from metisfl_learner.learner import Array, Progress, TrainingTask
 class TrainingData:
     """A learner's training examples. Raises ValueError if they cannot be trained on."""
 
-    def __init__(self, examples: Examples) -> None:
-        self.size = size_of("train", examples)
+    def __init__(self, examples: Examples, *, count_all: bool = False) -> None:
+        self.size = size_of("train", examples, count_all=count_all)
         self._examples: Any = examples
         if isinstance(examples, tuple):
             self._examples = tuple(keras.tree.map_structure(as_numpy, part) for part in examples if part is not None)
@@ -61,22 +61,28 @@ class TrainingData:
             task.usage.add_next(size, self.size.examples)
 
     def without_short_batches(self, least: int) -> TrainingData:
-        """Without the batches of fewer than `least` examples that a data set makes itself, unless it has no others."""
+        """Without the batches of fewer than `least` examples that a data set makes itself, unless it has no others.
+
+        This is for a site's policy, which must not rely on assumed sizes, so all batches are counted.
+        """
+        if not self.size.is_counted:
+            return TrainingData(self._examples, count_all=True).without_short_batches(least)
         kept = [number for number, size in enumerate(self.size.batch_sizes) if size >= least]
         examples = self._examples
         if len(kept) in (0, self.size.batches):
             return self
         if isinstance(examples, keras.utils.PyDataset):
-            return TrainingData(_Selection(examples, kept))
+            return TrainingData(_Selection(examples, kept), count_all=True)
         if is_tf_dataset(examples):
             shape = sys.modules["tensorflow"].shape
-            return TrainingData(examples.filter(lambda *batch: shape(keras.tree.flatten(batch)[0])[0] >= least))
+            long_batches = examples.filter(lambda *batch: shape(keras.tree.flatten(batch)[0])[0] >= least)
+            return TrainingData(long_batches, count_all=True)
         if getattr(examples, "batch_sampler", None) is None:
             return self
         loader = copy.copy(examples)
         # DataLoader refuses to set these attributes.
         vars(loader).update(batch_sampler=_LongBatches(examples.batch_sampler, least, len(kept)), _iterator=None)
-        return TrainingData(loader)
+        return TrainingData(loader, count_all=True)
 
     def for_fit(self, span: Span, order: Iterator[Array]) -> tuple[dict[str, Any], list[Any]]:
         """The arguments of `fit` for a span, and callbacks that it needs. `order` is shared by a task's spans."""

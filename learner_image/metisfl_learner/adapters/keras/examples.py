@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Any, NamedTuple, TypeAlias
 
 import keras
 import numpy as np
 
 from metisfl_learner.adapters.common import batches_in_order
+from metisfl_learner.checks.example_sets.fingerprints import is_torch
 
 Examples: TypeAlias = tuple[Any, ...] | Iterable[Any]
 """(x, y) or (x, y, sample_weight), each of arrays; or a tf.data.Dataset, a PyDataset or a DataLoader of PyTorch, with
 batches of their own."""
+
+
+_SAMPLED_BATCHES = 8
 
 
 class Size(NamedTuple):
@@ -22,6 +27,8 @@ class Size(NamedTuple):
     batches: int | None = None
     """None for arrays, whose batches depend on the task."""
     batch_sizes: tuple[int, ...] = ()
+    is_counted: bool = True
+    """False if most batches were not read, and are assumed to be like those that were."""
 
 
 def arguments(examples: Examples, batch_size: int) -> Mapping[str, Any]:
@@ -31,8 +38,9 @@ def arguments(examples: Examples, batch_size: int) -> Mapping[str, Any]:
     return {**dict(zip(("x", "y", "sample_weight"), examples, strict=False)), "batch_size": batch_size}
 
 
-def size_of(name: str, examples: Examples) -> Size:
-    """Batches that are made on the way are all made once to count them. Raises ValueError."""
+def size_of(name: str, examples: Examples, *, count_all: bool = False) -> Size:
+    """A data set is read completely only with `count_all`, or if a few batches do not show its size. Raises
+    ValueError."""
     if isinstance(examples, tuple):
         lengths = {len(array) for array in keras.tree.flatten(examples) if array is not None} or {0}
         if len(lengths) != 1:
@@ -43,8 +51,60 @@ def size_of(name: str, examples: Examples) -> Size:
         raise ValueError(f"the {name} data can be read only once: use a PyDataset instead of a generator")
     if is_tf_dataset(examples) and int(examples.cardinality()) == -1:  # type: ignore[attr-defined]
         raise ValueError(f"the {name} data set has no end: leave out its repeat(); training passes over it as asked")
-    sizes = [int(keras.tree.flatten(batch)[0].shape[0]) for batch in batches_of(examples)]
+    if not count_all and (sizes := _inferred_sizes(examples)):
+        return Size(sum(sizes), len(sizes), tuple(sizes), is_counted=False)
+    sizes = [_batch_size(batch) for batch in batches_of(examples)]
     return Size(sum(sizes), len(sizes), tuple(sizes))
+
+
+def _inferred_sizes(examples: Any) -> list[int]:
+    """The sizes of all batches, if the data set has a length and a few batches confirm them; otherwise empty."""
+    if isinstance(examples, keras.utils.PyDataset):
+        return _sizes_of_py_dataset(examples)
+    if is_tf_dataset(examples):
+        planned = _sizes_of_tf_dataset(examples)
+    elif getattr(examples, "batch_sampler", None) is not None and not is_torch(examples.dataset, "IterableDataset"):
+        planned = [len(indices) for indices in examples.batch_sampler]
+    else:
+        return []
+    if len(planned) <= _SAMPLED_BATCHES:
+        return []
+    # A function that collates or maps batches may change their size.
+    first = [_batch_size(batch) for batch in islice(examples, _SAMPLED_BATCHES)]
+    return planned if first == planned[:_SAMPLED_BATCHES] else []
+
+
+def _sizes_of_py_dataset(dataset: Any) -> list[int]:
+    if dataset.num_batches <= _SAMPLED_BATCHES:
+        return []
+    *full, last = map(_batch_size, _sampled_batches(dataset))
+    return [full[0]] * (dataset.num_batches - 1) + [last] if len(set(full)) == 1 else []
+
+
+def _sizes_of_tf_dataset(dataset: Any) -> list[int]:
+    """The number of examples is the length of the data set to which `batch` was applied."""
+    batches = int(dataset.cardinality())
+    if batches <= _SAMPLED_BATCHES:  # An unknown length is negative.
+        return []
+    size = _batch_size(next(iter(dataset)))
+    source = dataset
+    while int(source.cardinality()) == batches and len(source._inputs()) == 1:
+        (source,) = source._inputs()
+    rest = int(source.cardinality()) - size * (batches - 1)
+    # With drop_remainder, the source has up to one batch more.
+    return [size] * (batches - 1) + [min(rest, size)] if 0 < rest < 2 * size else []
+
+
+def _sampled_batches(examples: Any) -> Iterator[Any]:
+    """A few batches. Those of a PyDataset are evenly spaced, and include the last one."""
+    if not isinstance(examples, keras.utils.PyDataset):
+        return islice(examples, _SAMPLED_BATCHES)
+    numbers = np.linspace(0, examples.num_batches - 1, min(examples.num_batches, _SAMPLED_BATCHES))
+    return (examples[round(number)] for number in numbers)
+
+
+def _batch_size(batch: Any) -> int:
+    return int(keras.tree.flatten(batch)[0].shape[0])
 
 
 def is_tf_dataset(examples: Examples) -> bool:
@@ -68,8 +128,8 @@ def first_inputs(examples: Examples) -> Any:
 
 
 def targets(examples: Examples) -> Iterator[Any]:
-    """The targets as NumPy arrays, batch by batch. There are none for a model with several outputs."""
-    for batch in [examples] if isinstance(examples, tuple) else batches_of(examples):
+    """The targets of arrays, or of a few batches of a data set. There are none for a model with several outputs."""
+    for batch in [examples] if isinstance(examples, tuple) else _sampled_batches(examples):
         if isinstance(batch, tuple | list) and len(batch) > 1 and hasattr(batch[1], "shape"):
             yield as_numpy(batch[1])
 
