@@ -252,8 +252,7 @@ def _compare_examples(settings: Settings, prepared: PreparedLearner) -> Prepared
     """Compare the examples with those of other local learners and of the last start."""
     context = prepared.context
     if settings.fingerprints_dir is not None:
-        # The controller compares the classes that adapters declare in `input_names`. Scripts declare none.
-        compare_with_peers(prepared.examples, context, settings.fingerprints_dir, classes=settings.entrypoint == SCRIPT)
+        compare_with_peers(prepared.examples, context, settings.fingerprints_dir)
     if settings.state_dir is None or context.tables.has_divided:
         return prepared
     record = TrainedExamples(prepared.examples, context, settings.state_dir)

@@ -78,6 +78,70 @@ def test_new_rows_and_another_order_are_no_new_split():
     assert reasons(compare_with_earlier, grown, described(X[:100], X[170:])) == []
 
 
+@pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
+@pytest.mark.parametrize(
+    "rows", [ALL, ALL[20:150], ALL[40:], ALL[ALL % 17 > 0]], ids=["added", "removed", "both at the ends", "both within"]
+)
+def test_added_and_removed_rows_are_no_new_split(form, rows):
+    def by_number(rows):
+        return described(form(rows[rows % 4 > 0]), form(rows[rows % 4 == 0]))
+
+    assert reasons(compare_with_earlier, by_number(rows), by_number(ALL[:180])) == []
+
+
+def standardised(form, train, test, factor=1):
+    x = factor * (X - X[train].mean(axis=0)) / X[train].std(axis=0)
+    return described(form(x[train], Y[train]), form(x[test], Y[test]))
+
+
+@pytest.mark.parametrize("form", [lambda x, y: (x, y), lambda x, y: list(zip(x, y, strict=True))])
+def test_a_new_scale_hides_no_new_split_and_is_none(form):
+    def seeded_split(rows):
+        order = np.random.default_rng(rows).permutation(rows)
+        return standardised(form, order[rows // 5 :], order[: rows // 5])
+
+    earlier = standardised(form, ALL[:120], ALL[120:160])
+    assert reasons(compare_with_earlier, standardised(form, ALL[:120], ALL[120:160], factor=3), earlier) == []
+    assert reasons(compare_with_earlier, standardised(form, ALL[:160], ALL[160:]), earlier) == []
+    assert reasons(compare_with_earlier, seeded_split(200), seeded_split(170)) == ["SplitChanged"]
+
+
+class Counted(Augmented):
+    reads = 0
+
+    def __getitem__(self, index):
+        Counted.reads += 1
+        return super().__getitem__(index)
+
+
+@pytest.mark.parametrize("shared", [False, True], ids=["own data sets", "subsets of one"])
+def test_a_concatenation_is_described_from_a_fixed_number_of_examples(shared):
+    whole = Counted()
+    parts = [Subset(whole, rows) if shared else Counted(rows) for rows in ALL.reshape(50, 4)]
+    before = Counted.reads
+    now, earlier = (split(seed, lambda rows: Subset(ConcatDataset(parts), rows)) for seed in (0, 1))
+    assert Counted.reads - before <= 4 * 48
+    assert reasons(compare_with_earlier, now, earlier) == ["SplitChanged"]
+
+
+def test_a_description_of_release_0_5_is_still_compared(tmp_path):
+    def stored(examples):
+        with (tmp_path / "examples").open("wb") as file:
+            for each in (examples.train, examples.test):
+                for array in (each.count, np.array(each.classes, str), each.fingerprints):
+                    np.save(file, array)
+        return LearnerExamples.load(tmp_path / "examples")
+
+    assert reasons(compare_with_earlier, split(0), stored(split(0))) == []
+    assert reasons(compare_with_earlier, split(1), stored(split(0))) == ["SplitChanged"]
+    # That release identified each part of a long concatenation separately.
+    parts = [Augmented(rows) for rows in ALL.reshape(50, 4)]
+    halves = (parts[:25], parts[25:])
+    of_parts = [np.concatenate([ExampleSet.of(part, 4).fingerprints for part in half]) for half in halves]
+    earlier = stored(LearnerExamples(*(ExampleSet(100, (), each) for each in of_parts)))
+    assert reasons(compare_with_earlier, described(*map(ConcatDataset, halves)), earlier) == []
+
+
 def test_numbers_alone_show_that_examples_have_moved():
     now, earlier = (LearnerExamples(ExampleSet(100 - test), ExampleSet(test)) for test in (30, 10))
     assert reasons(compare_with_earlier, now, earlier) == ["SplitChanged"]
@@ -130,9 +194,9 @@ def test_a_missing_class_is_named_if_it_shifts_labels(classes, expected):
     ],
 )
 def test_learners_may_share_only_held_out_examples(tmp_path, train, test, expected):
-    compare_with_peers(described(X[:80], X[160:]), context(), tmp_path, classes=True)
+    compare_with_peers(described(X[:80], X[160:]), context(), tmp_path)
     second = replace(context(), learner_id="site-1")
-    compare_with_peers(described(train, test), second, tmp_path, classes=True)
+    compare_with_peers(described(train, test), second, tmp_path)
     assert list(second.warnings.messages) == expected
 
 

@@ -13,6 +13,9 @@ from metisfl_learner.warnings.pending_warnings import Warn
 _TOLERATED_SHARE = 0.05
 """Real data sets have a few duplicates and corrections, which hardly change a metric."""
 
+_RECOGNISED_SHARE = 0.75
+"""Sets that share more than this are taken for the same set. Two random splits share the fraction that is held out."""
+
 _MIN_DISTINCT = 4
 """Sets with fewer different examples can be equal by chance."""
 
@@ -32,19 +35,16 @@ def compare_train_and_test(examples: LearnerExamples, warn: Warn) -> None:
 def compare_with_earlier(examples: LearnerExamples, earlier: LearnerExamples, warn: Warn) -> None:
     """Warn if a learner may now hold out examples that it trained on before a restart.
 
-    It is enough that training has lost examples and evaluation has gained some. They need not be equal, because a
-    scaler that is fitted to the new training examples changes all values.
+    Examples that were only added, removed or scaled anew cause no warning.
     """
     compare_classes(examples.train, earlier.train, "those before the restart", warn)
-    gained, lost = _only_in(examples.test, earlier.test), _only_in(earlier.train, examples.train)
-    if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
-        lost = max(lost, earlier.test.count + gained - examples.test.count)  # Replaced examples may have been swapped.
-    if min(gained, lost) > _TOLERATED_SHARE * examples.test.count:
+    suspects = _suspects(examples, earlier)
+    if suspects > _TOLERATED_SHARE * examples.test.count and _is_another_split(examples, earlier):
         warn(
             "SplitChanged",
             "the held-out examples have changed since the last start, so the model may have been trained on them, and "
             "metrics can be too good; divide the data with a fixed seed, and start a new run",
-            private=f"up to {min(gained, lost)} of {examples.test.count}",
+            private=f"up to {suspects} of {examples.test.count}",
         )
 
 
@@ -102,10 +102,55 @@ def _duplicated_share(fingerprints: Fingerprints) -> float:
     return float(counts[counts > 1].sum() / len(fingerprints))
 
 
-def _only_in(one: ExampleSet, other: ExampleSet) -> int:
+def _suspects(examples: LearnerExamples, earlier: LearnerExamples) -> int:
+    """The most examples that can have moved: evaluation must have gained them, and training must have lost them."""
+    gained = _count_only_in(examples.test, earlier.test)
+    lost = _count_only_in(earlier.train, examples.train)
+    if examples.train.count and not examples.train.fingerprints.size and examples.test.fingerprints.size:
+        lost = max(lost, earlier.test.count + gained - examples.test.count)  # Replaced examples may have been swapped.
+    return min(gained, lost)
+
+
+def _is_another_split(examples: LearnerExamples, earlier: LearnerExamples) -> bool:
+    """Whether examples have changed sides. The best available evidence decides: fingerprints, numbers, or trends."""
+    gained = _only_in(examples.test.fingerprints, earlier.test.fingerprints)
+    lost = _only_in(earlier.train.fingerprints, examples.train.fingerprints)
+    moved = len(gained) - len(_only_in(gained, lost))
+    if moved > _TOLERATED_SHARE * examples.test.count:
+        return True
+    if _common_share(examples.test.fingerprints, earlier.test.fingerprints) > _RECOGNISED_SHARE:
+        return False
+    growth = examples.test.count - earlier.test.count
+    has_same_total = growth == earlier.train.count - examples.train.count
+    is_train_recognised = _common_share(examples.train.fingerprints, earlier.train.fingerprints) > _RECOGNISED_SHARE
+    if has_same_total and growth > 0 and not is_train_recognised:
+        return True
+    if not (examples.test.trends.size and earlier.test.trends.size):
+        return False
+    if _common_share(examples.test.trends, earlier.test.trends) > _TOLERATED_SHARE:
+        return False
+    if has_same_total and not growth:
+        return True
+    # A split by date moves on when examples are added, so all held-out examples can be new.
+    return _common_share(examples.train.trends, earlier.train.trends) <= _TOLERATED_SHARE
+
+
+def _count_only_in(one: ExampleSet, other: ExampleSet) -> int:
     """How many examples of `one` are not in `other`, counting duplicates. Without fingerprints, a lower bound."""
     if not (one.fingerprints.size and other.fingerprints.size):
         return max(0, one.count - other.count)
-    _, kinds = np.unique(np.concatenate([one.fingerprints, other.fingerprints]), return_inverse=True)
-    signs = np.repeat([1, -1], [len(one.fingerprints), len(other.fingerprints)])
-    return int(np.bincount(kinds, signs).clip(min=0).sum())
+    return len(_only_in(one.fingerprints, other.fingerprints))
+
+
+def _common_share(one: Fingerprints, other: Fingerprints) -> float:
+    """The share of the shorter list that the longer one also has; 0 if one is empty."""
+    shorter, longer = sorted((one, other), key=len)
+    return 1 - len(_only_in(shorter, longer)) / len(shorter) if len(shorter) else 0.0
+
+
+def _only_in(one: Fingerprints, other: Fingerprints) -> Fingerprints:
+    """The values of `one` that `other` lacks, counting duplicates."""
+    values, kinds = np.unique(np.concatenate([one, other]), return_inverse=True)
+    signs = np.repeat([1, -1], [len(one), len(other)])
+    surplus = np.bincount(kinds, signs, len(values)).clip(min=0)
+    return np.repeat(values, surplus.astype(np.int64))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
@@ -12,6 +12,7 @@ import numpy as np
 
 from metisfl.host.files import PRIVATE, replacing
 from metisfl_learner.checks.example_sets.fingerprints import Fingerprints, count_examples, fingerprints_of, is_torch
+from metisfl_learner.checks.example_sets.trends import trends_of
 
 TARGETS = ("labels", "label", "label_ids", "targets", "target")
 """Names of the targets in batches that are dictionaries, as Hugging Face's data sets and others have them."""
@@ -26,6 +27,8 @@ class ExampleSet:
     """Their names in the order of the labels; empty if they are not known."""
     fingerprints: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
     """One for each example; empty if the data allows none."""
+    trends: Fingerprints = field(default_factory=lambda: np.empty(0, np.uint64))
+    """See the module `trends`. Empty if there are no fingerprints, or if release 0.5.0 has stored them."""
 
     @classmethod
     def of(cls, data: Any, count: int) -> Self:
@@ -34,16 +37,17 @@ class ExampleSet:
             return cls(count)
         if isinstance(data, cls):
             return data
-        classes: tuple[str, ...] = ()
+        described = cls(count)
         try:
             of_keras = getattr(data, "class_names", None) or ()
-            classes = tuple(map(str, class_names(data) or of_keras))
+            described = replace(described, classes=tuple(map(str, class_names(data) or of_keras)))
             # Otherwise, the learner uses an unknown part of the data, or the items are batches.
             if count_examples(data) == count:
-                return cls(count, classes, fingerprints_of(data))
+                described = replace(described, fingerprints=fingerprints_of(data))
+                described = replace(described, trends=trends_of(data))
         except Exception as error:  # noqa: BLE001 - data that only the user's own loop can read must keep working
             logging.getLogger(__name__).debug("the examples have no fingerprints: %s", error)
-        return cls(count, classes)
+        return described
 
 
 @dataclass(frozen=True)
@@ -60,6 +64,9 @@ class LearnerExamples:
                 np.save(file, each.count)
                 np.save(file, np.array(each.classes, str))
                 np.save(file, each.fingerprints)
+            # The trends come last, so that a learner and its script can have different releases.
+            for each in (self.train, self.test):
+                np.save(file, each.trends)
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -69,6 +76,8 @@ class LearnerExamples:
             for _ in ("train", "test"):
                 count, classes, fingerprints = np.load(file), np.load(file), np.load(file)
                 sets.append(ExampleSet(int(count), tuple(classes.tolist()), fingerprints))
+            if file.peek(1):
+                sets = [replace(each, trends=np.load(file)) for each in sets]
         return cls(*sets)
 
 
@@ -77,6 +86,9 @@ def class_names(dataset: Any) -> list[str]:
     them; otherwise empty."""
     if is_torch(dataset, "Subset") or is_torch(dataset, "DataLoader"):
         return class_names(dataset.dataset)
+    if is_torch(dataset, "ConcatDataset"):
+        first, *others = map(class_names, dataset.datasets)
+        return first if all(names == first for names in others) else []
     if isinstance(indices := getattr(dataset, "class_to_idx", None), Mapping):
         return [str(name) for name in sorted(indices, key=indices.__getitem__)]
     if isinstance(features := getattr(dataset, "features", None), Mapping):

@@ -20,13 +20,15 @@ from numpy.typing import NDArray
 from xxhash import xxh3_64_intdigest
 
 Fingerprints: TypeAlias = NDArray[np.uint64]
-_PlainValue: TypeAlias = str | bytes | int | float | date | PurePath | None
+PlainValue: TypeAlias = str | bytes | int | float | date | PurePath | None
 
 _MAX_EXAMPLES = 5_000_000
 _MAX_HASHED_ROWS = 200_000
 _MAX_HASHED_VALUES = 200_000_000
 _MAX_HASHED_OBJECTS = 5_000_000
 _SAMPLED_EXAMPLES = 8
+_MAX_SAMPLED_PARTS = 8
+"""A concatenation with more data sets that must be read is identified as a whole."""
 _WORKER_SECONDS = 300
 
 
@@ -40,7 +42,7 @@ def is_torch(data: Any, kind: str) -> bool:
     return module is not None and isinstance(data, getattr(module, kind))
 
 
-def _chosen_indices(loader: Any) -> Any:
+def chosen_indices(loader: Any) -> Any:
     """The part of its data set to which a DataLoader's sampler is limited, as by SubsetRandomSampler, or else None."""
     sampler = getattr(getattr(loader, "batch_sampler", None), "sampler", loader.sampler)
     # Lightning wraps the sampler if there are several ranks.
@@ -50,62 +52,81 @@ def _chosen_indices(loader: Any) -> Any:
 
 def count_examples(data: Any) -> int:
     """The examples in a data set, a DataLoader, columns, or a dictionary of data sets. Raises TypeError."""
-    if _is_loader(data):
-        indices = _chosen_indices(data)
+    if is_loader(data):
+        indices = chosen_indices(data)
         return len(data.dataset if indices is None else indices)
-    if _has_data_sets(data):
+    if has_data_sets(data):
         return sum(map(count_examples, data.values()))
-    columns = _columns(data)
+    columns = columns_of(data)
     return _shape(columns[0])[0] if columns else 0
 
 
-def fingerprints_of(data: Any, loader: Any = None) -> Fingerprints:
-    """One value for each example that `count_examples` counts. `loader`: the DataLoader that reads `data`.
+def fingerprints_of(data: Any) -> Fingerprints:
+    """One value for each example that `count_examples` counts.
 
     Raises NoFingerprintsError, and whatever the data set raises.
     """
+    return _fingerprints(data, None, {})
+
+
+def _fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
+    """`loader`: the DataLoader that reads `data`. `known`: by the id of a data set, which several parts may share."""
+    if id(data) not in known:
+        known[id(data)] = _new_fingerprints(data, loader, known)
+    return known[id(data)]
+
+
+def _new_fingerprints(data: Any, loader: Any, known: dict[int, Fingerprints]) -> Fingerprints:
     if count_examples(data) > _MAX_EXAMPLES:
         raise NoFingerprintsError("there are too many examples")
-    if _is_loader(data):
-        whole, indices = fingerprints_of(data.dataset, data), _chosen_indices(data)
+    if is_loader(data):
+        whole = _fingerprints(data.dataset, data, known)
+        indices = chosen_indices(data)
         return whole if indices is None else whole.take(np.asarray(indices, np.int64))
     if is_torch(data, "Subset"):
-        return fingerprints_of(data.dataset, loader).take(np.asarray(data.indices, np.int64))
-    if is_torch(data, "ConcatDataset"):
-        return np.concatenate([fingerprints_of(part, loader) for part in data.datasets])
-    if _has_data_sets(data):
-        return np.concatenate([fingerprints_of(part, loader) for part in data.values()])
+        return _fingerprints(data.dataset, loader, known).take(np.asarray(data.indices, np.int64))
+    if is_torch(data, "ConcatDataset") and len(_sampled_parts(data)) <= _MAX_SAMPLED_PARTS:
+        return np.concatenate([_fingerprints(part, loader, known) for part in data.datasets])
+    if has_data_sets(data):
+        return np.concatenate([_fingerprints(part, loader, known) for part in data.values()])
     if is_torch(data, "TensorDataset"):
         return _of_columns(list(data.tensors))
-    if isinstance(data, tuple | Mapping) or _is_array(data):
-        return _of_columns(_columns(data))
-    if loader is not None and loader.num_workers:
-        return _in_worker(data, loader)
-    return _of_data_set(data)
+    if isinstance(data, tuple | Mapping) or is_array(data):
+        return _of_columns(columns_of(data))
+    return as_loader_reads(_of_data_set, data, loader)
 
 
-def _is_loader(data: Any) -> bool:
+def _sampled_parts(data: Any) -> set[int]:
+    """The ids of the data sets within `data` that are identified by reading some of their examples."""
+    if is_torch(data, "Subset"):
+        return _sampled_parts(data.dataset)
+    if is_torch(data, "ConcatDataset"):
+        return set().union(*map(_sampled_parts, data.datasets))
+    return set() if is_torch(data, "TensorDataset") else {id(data)}
+
+
+def is_loader(data: Any) -> bool:
     return hasattr(data, "dataset") and hasattr(data, "sampler")
 
 
-def _is_array(data: Any) -> bool:
+def is_array(data: Any) -> bool:
     return hasattr(data, "ndim")
 
 
-def _has_data_sets(data: Any) -> bool:
-    return isinstance(data, Mapping) and not any(map(_is_array, _columns(data)))
+def has_data_sets(data: Any) -> bool:
+    return isinstance(data, Mapping) and not any(map(is_array, columns_of(data)))
 
 
-def _columns(data: Any) -> list[Any]:
+def columns_of(data: Any) -> list[Any]:
     if isinstance(data, Mapping):
         data = tuple(data.values())
     if isinstance(data, tuple):
-        return [column for part in data for column in _columns(part)]
+        return [column for part in data for column in columns_of(part)]
     return [] if data is None else [data]
 
 
 def _shape(column: Any) -> tuple[int, ...]:
-    return tuple(column.shape) if _is_array(column) else (len(column),)
+    return tuple(column.shape) if is_array(column) else (len(column),)
 
 
 def _of_columns(columns: list[Any]) -> Fingerprints:
@@ -113,7 +134,7 @@ def _of_columns(columns: list[Any]) -> Fingerprints:
     values = sum(math.prod(_shape(column)) for column in columns)
     are_dense = all(hasattr(column, "__array__") for column in columns)
     if are_dense and rows <= _MAX_HASHED_ROWS and values <= _MAX_HASHED_VALUES:
-        arrays = [_without_objects(_as_array(column)) for column in columns]
+        arrays = [_without_objects(as_array(column)) for column in columns]
         if not any(array.dtype.hasobject for array in arrays):
             return np.fromiter(map(_hash_row, zip(*arrays, strict=True)), np.uint64, rows)
     return _by_position(lambda row: [column[row : row + 1] for column in columns], rows)
@@ -126,7 +147,7 @@ def _without_objects(array: NDArray[Any]) -> NDArray[Any]:
     """
     if not array.dtype.hasobject or array.size > _MAX_HASHED_OBJECTS:
         return array
-    if not all(issubclass(kind, _PlainValue | np.generic) for kind in set(map(type, array.flat))):
+    if not all(issubclass(kind, PlainValue | np.generic) for kind in set(map(type, array.flat))):
         return array
     return np.array([xxh3_64_intdigest(repr(row).encode()) for row in array.tolist()], np.uint64)
 
@@ -139,13 +160,18 @@ def _of_data_set(dataset: Any) -> Fingerprints:
     return _by_position(dataset.__getitem__, len(dataset))
 
 
-def _in_worker(dataset: Any, loader: Any) -> Fingerprints:
-    """A data set may open a file when it is first read. If this process did that, all workers would share the file."""
+def as_loader_reads(describe: Callable[[Any], Fingerprints], dataset: Any, loader: Any) -> Fingerprints:
+    """Call `describe(dataset)`, in a worker if `loader` has workers.
+
+    A data set may open a file when it is first read. If this process did that, all workers would share the file.
+    """
+    if loader is None or not loader.num_workers:
+        return describe(dataset)
     torch = sys.modules["torch"]
     (fingerprints,) = torch.utils.data.DataLoader(
         [dataset],
         batch_size=None,
-        collate_fn=_of_data_set,
+        collate_fn=describe,
         num_workers=1,
         timeout=_WORKER_SECONDS,
         multiprocessing_context=loader.multiprocessing_context,
@@ -157,7 +183,7 @@ def _in_worker(dataset: Any, loader: Any) -> Fingerprints:
 def _by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
     def sample() -> list[int]:
         positions = random.Random(0).sample(range(count), min(count, _SAMPLED_EXAMPLES))
-        with _fixed_random_numbers():
+        with fixed_random_numbers():
             return [_hash_value(read(position)) for position in positions]
 
     hashes = sample()
@@ -169,7 +195,7 @@ def _by_position(read: Callable[[int], Any], count: int) -> Fingerprints:
 
 
 @contextmanager
-def _fixed_random_numbers() -> Iterator[None]:
+def fixed_random_numbers() -> Iterator[None]:
     """Make random augmentation repeatable. Afterwards, the global generators continue where they were."""
     with ExitStack() as restore:
         restore.callback(random.setstate, random.getstate())
@@ -183,13 +209,13 @@ def _fixed_random_numbers() -> Iterator[None]:
 
 
 def _hash_value(value: Any) -> int:
-    if isinstance(value, _PlainValue):
+    if isinstance(value, PlainValue):
         return xxh3_64_intdigest(repr(value).encode())
     if isinstance(value, Mapping):
         return _hash_value([value[key] for key in sorted(value, key=str)])
     if isinstance(value, tuple | list):
         return _hash_value(np.array([_hash_value(part) for part in value], np.uint64))
-    array = _as_array(value)
+    array = as_array(value)
     if not array.dtype.hasobject:
         return xxh3_64_intdigest(array.tobytes())
     if not array.ndim:
@@ -197,7 +223,7 @@ def _hash_value(value: Any) -> int:
     return _hash_value(array.tolist())
 
 
-def _as_array(value: Any) -> NDArray[Any]:
+def as_array(value: Any) -> NDArray[Any]:
     if hasattr(value, "detach"):
         value = value.detach().cpu()
         return np.asarray((value.float() if "bfloat16" in str(value.dtype) else value).numpy())

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from metisfl_learner.checks.example_sets.comparison import compare_classes, compare_with_earlier, compare_with_peer
+from metisfl_learner.checks.example_sets.comparison import compare_with_earlier, compare_with_peer
 from metisfl_learner.checks.example_sets.description import LearnerExamples
 from metisfl_learner.learner import LearnerContext
 
@@ -39,8 +39,8 @@ class TrainedExamples:
                 self._examples.save(self._files[0])
 
 
-def compare_with_peers(examples: LearnerExamples, context: LearnerContext, folder: Path, *, classes: bool) -> None:
-    """Compare with the other learners of a local run, which share `folder`. `classes`: compare those too."""
+def compare_with_peers(examples: LearnerExamples, context: LearnerContext, folder: Path) -> None:
+    """Compare with the other learners of a local run, which share `folder`."""
     own = folder / context.federation / f"{context.learner_id}.examples"
     with _failures_logged(context):
         own.parent.mkdir(exist_ok=True)
@@ -50,8 +50,6 @@ def compare_with_peers(examples: LearnerExamples, context: LearnerContext, folde
             name = file.stem if file.parent == own.parent else f"{file.stem} of {file.parent.name}"
             peer = LearnerExamples.load(file)
             compare_with_peer(examples, peer, name, context.warn)
-            if classes:
-                compare_classes(examples.train, peer.train, f"those of {name}", context.warn)
 
 
 @contextmanager

@@ -1,0 +1,115 @@
+"""Recognises a sequence of examples after its values were scaled anew, or examples were added or removed.
+
+Scaling changes all fingerprints, and so does one more file in a data set that is identified by its length. But neither
+changes whether a value rises or falls from one example to the next. A *trend* is a hash of these directions for a few
+consecutive examples. A new random split gives the examples other neighbours, and therefore has other trends.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+from xxhash import xxh3_64_intdigest, xxh3_128_digest
+
+from metisfl_learner.checks.example_sets.fingerprints import (
+    Fingerprints,
+    PlainValue,
+    as_array,
+    as_loader_reads,
+    chosen_indices,
+    columns_of,
+    count_examples,
+    fixed_random_numbers,
+    has_data_sets,
+    is_array,
+    is_loader,
+    is_torch,
+)
+
+_END_ROWS = 500
+"""The number of rows that are read at each end of arrays."""
+_END_EXAMPLES = 16
+"""The number of examples that are read at each end of other data sets."""
+_VALUES = 256
+"""The number of values that stand for an array within an example."""
+_DIRECTIONS = 32
+"""A trend should have this many directions, so that trends are rarely equal by chance."""
+_MIN_STEPS = 2
+_MAX_STEPS = 6
+
+
+def trends_of(data: Any) -> Fingerprints:
+    """The trends at both ends of data that has fingerprints. Raises whatever the data set raises."""
+    if has_data_sets(data):
+        return trends_of(next(iter(data.values())))
+    loader = data if is_loader(data) else None
+    data, positions = _source(data)
+    if is_torch(data, "TensorDataset"):
+        data = tuple(data.tensors)
+    if isinstance(data, tuple | Mapping) or is_array(data):
+        return _trends(partial(_row, columns_of(data)), positions, _END_ROWS)
+    return as_loader_reads(partial(_of_data_set, positions), data, loader)
+
+
+def _source(data: Any) -> tuple[Any, Sequence[int]]:
+    """The data set that holds the examples of `data`, and their positions in it."""
+    if not is_loader(data) and not is_torch(data, "Subset"):
+        return data, range(count_examples(data))
+    source, positions = _source(data.dataset)
+    indices = chosen_indices(data) if is_loader(data) else data.indices
+    if indices is None:
+        return source, positions
+    return source, np.take(positions, np.asarray(indices, np.int64)).tolist()
+
+
+def _row(columns: list[Any], row: int) -> list[Any]:
+    return [column[row : row + 1] for column in columns]
+
+
+def _of_data_set(positions: Sequence[int], dataset: Any) -> Fingerprints:
+    def read(position: int) -> Any:
+        with fixed_random_numbers():
+            return dataset[position]
+
+    return _trends(read, positions, _END_EXAMPLES)
+
+
+def _trends(read: Callable[[int], Any], positions: Sequence[int], at_each_end: int) -> Fingerprints:
+    if len(positions) > 2 * at_each_end:
+        positions = [*positions[:at_each_end], *positions[-at_each_end:]]
+    examples = [_numbers(read(position)) for position in positions]
+    directions = [_directions(*pair) for pair in pairwise(examples)]
+    width = max(1, min(map(len, examples)))
+    steps = min(max(math.ceil(_DIRECTIONS / width), _MIN_STEPS), _MAX_STEPS)
+    windows = (directions[start : start + steps] for start in range(len(directions) - steps + 1))
+    return np.array([xxh3_64_intdigest(b"".join(window)) for window in windows], np.uint64)
+
+
+def _directions(earlier: NDArray[np.float64], later: NDArray[np.float64]) -> bytes:
+    """Examples such as texts differ in length, so only their beginnings are compared."""
+    length = min(len(earlier), len(later))
+    rises = later[:length] > earlier[:length]
+    falls = later[:length] < earlier[:length]
+    return rises.tobytes() + falls.tobytes()
+
+
+def _numbers(value: Any) -> NDArray[np.float64]:
+    """Some values of an example. A text counts as the bytes of its hash."""
+    if isinstance(value, int | float):
+        return np.array([value], np.float64)
+    if isinstance(value, PlainValue):
+        return np.array(list(xxh3_128_digest(repr(value).encode())), np.float64)
+    if isinstance(value, Mapping):
+        return _numbers([value[key] for key in sorted(value, key=str)])
+    if isinstance(value, tuple | list):
+        return np.concatenate([np.empty(0), *map(_numbers, value[:_VALUES])])
+    array = as_array(value).reshape(-1)
+    if array.size > _VALUES:
+        array = array[np.linspace(0, array.size - 1, _VALUES).astype(np.int64)]
+    return array.astype(np.float64) if array.dtype.kind in "biuf" else _numbers(array.tolist())
