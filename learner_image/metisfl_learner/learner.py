@@ -678,7 +678,8 @@ class Learner(ABC):
 
     def evaluate_before_training(self, weights: Weights, task: TrainingTask) -> Evaluation:
         """This method is called instead of `evaluate` when the learner is about to call `train` with the same
-        `weights`. By default, it calls `evaluate`. Override it to share work between evaluation and training."""
+        `weights`. By default, it calls `evaluate`. Override it to share work between evaluation and training. If
+        `train` crashes and gets a second attempt, this method is called again first."""
         return self.evaluate(weights)
 
     def evaluate_without_training(self, weights: Weights, progress: Progress) -> Evaluation:

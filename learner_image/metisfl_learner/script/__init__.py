@@ -11,12 +11,13 @@ final model.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sized
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sized
 from typing import Any
 
 from metisfl_learner.script.exchange import Exchange, ScriptContext
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.loop import Epoch, Evaluate, Loop, refusals
+from metisfl_learner.script.names import ScriptNames
 
 __all__ = ["Epoch", "ScriptContext", "context", "federate", "rounds"]
 
@@ -32,6 +33,7 @@ def rounds(
     alone: int = 1,
     not_trainable: Collection[str] = (),
     keep: Iterable[Any] | None = None,
+    input_names: Mapping[str, Iterable[Any]] | None = None,
 ) -> Iterator[Epoch]:
     """Use this function in place of `range(epochs)` in a training loop. In each round, the function loads the global
     model into `model`, lets the loop's body run `training.epochs` times, and sends the trained weights to the
@@ -59,6 +61,10 @@ def rounds(
       pass objects with `state_dict()`, generators of random numbers, and dictionaries. If you pass `keep`, a restart
       also restores personal tensors (those that are trained but never sent), any tensors outside `model` that the
       listed optimisers train, and the global random generators of the CPU and the model's devices.
+    - `input_names`: lists of names that must be equal at all sites, as in `Learner.input_names`. Unless some tensors
+      are personal, the script declares the class names of a data set, or else the `id2label` of the model's
+      configuration, by itself. Your lists are added to these, and replace those of the same kind. Pass `{}` to declare
+      no names at all, or `{"classes": []}` to leave out one kind.
 
     Each rank saves the objects in `keep` after each round. If a round crashes, diverges, is cancelled or is repeated,
     the changes that it made to these objects are discarded. After a restart, an optimiser in `keep` uses its saved
@@ -91,10 +97,17 @@ def rounds(
         return (Epoch(index, index + 1) for index in range(alone))
     with refusals(exchange):
         kept = None if keep is None else Kept(keep, exchange.read_settings())
-    return Loop(exchange, evaluate, kept).run(model, send, examples, test_examples, batch_size, None, not_trainable)
+    loop = Loop(exchange, evaluate, kept, ScriptNames(input_names), watches_checkpoints=True)
+    return loop.run(model, send, examples, test_examples, batch_size, None, not_trainable)
 
 
-def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "trainable") -> None:
+def federate(
+    trainer: Any,
+    *,
+    keep: bool = True,
+    send: str | Collection[str] = "trainable",
+    input_names: Mapping[str, Iterable[Any]] | None = None,
+) -> None:
     """Connect a trainer to the federation, so that a single call of `trainer.train()` (Transformers or TRL) or
     `trainer.fit()` (Lightning) runs all rounds. The trainer's optimiser, schedule and data order continue from round to
     round. Outside of a federation, this function does nothing.
@@ -103,14 +116,15 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
       restarted script continues with them.
     - `send`: which tensors are sent in each round, as for `rounds`. Pass `send="all"` if the trainer unfreezes layers
       during training.
+    - `input_names`: as for `rounds`. A Trainer of Transformers also declares the vocabulary of its tokenizer.
 
     With Transformers, the learner reports the metrics of `trainer.evaluate()` without the prefix `eval_`, so
     `eval_loss` becomes `loss`. With Lightning, it reports the metrics that the LightningModule logs during validation.
 
     The total number of steps or epochs that you configure in the trainer must cover all rounds: for 10 rounds of 2
-    epochs, configure at least 20 epochs. If too few steps are left for a round, that round fails before training
-    begins, and the script is restarted with a new learning-rate schedule. The steps of a cancelled round also count
-    towards the total.
+    epochs, configure at least 20 epochs. The steps of a cancelled round also count towards the total. If too few steps
+    are left for a round, the learner ends with an error. Raise the total and resume the run, and the trainer continues
+    with its kept state.
 
     A restarted trainer continues after the last complete round, regardless of `resume_from_checkpoint`. If
     `training.steps` sets the length of a round, the trainer may not continue exactly where it stopped: Lightning begins
@@ -130,11 +144,11 @@ def federate(trainer: Any, *, keep: bool = True, send: str | Collection[str] = "
     if hasattr(trainer, "fit_loop"):
         from metisfl_learner.script.lightning_trainer import add_rounds
 
-        add_rounds(trainer, exchange, keep=keep, send=send)
+        add_rounds(trainer, exchange, keep=keep, send=send, input_names=input_names)
     else:
         from metisfl_learner.script.transformers_callback import Rounds
 
-        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send))
+        trainer.add_callback(Rounds(trainer, exchange, keep=keep, send=send, input_names=input_names))
 
 
 def context() -> ScriptContext:

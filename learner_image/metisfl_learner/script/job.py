@@ -53,6 +53,10 @@ class ScriptError(ConfidentialError):
         super().__init__(f"{message} ({private})" if private else message, shared=message)
 
 
+class ScriptRefusedError(ScriptError):
+    """The script cannot take part as it is written, so starting it again would not help."""
+
+
 class Job:
     """Methods raise ScriptError, after which the job is stopped, and OSError."""
 
@@ -102,9 +106,9 @@ class Job:
         self._ranks = self._replies("before its first round", progress)[0]["ranks"]
         first, *others = self._replies("before its first round", progress)
         if any(other["examples"] != first["examples"] for other in others):
-            raise self.failure("the ranks of the script give different examples; it must be the total of the site")
+            raise self.refusal("the ranks of the script give different examples; it must be the total of the site")
         if any(other["sent"] != first["sent"] for other in others):
-            raise self.failure("the ranks of the script have different tensors; each must pass the whole model")
+            raise self.refusal("the ranks of the script have different tensors; each must pass the whole model")
         return first
 
     def examples(self) -> LearnerExamples | None:
@@ -126,6 +130,10 @@ class Job:
     def failure(self, message: str) -> ScriptError:
         self.stop()
         return ScriptError(message, about_scripts() if "crashed" in message else "")
+
+    def refusal(self, message: str) -> ScriptRefusedError:
+        self.stop()
+        return ScriptRefusedError(message)
 
     def stop(self) -> None:
         """Begin to end all processes."""
@@ -151,7 +159,7 @@ class Job:
             status = self.status()
             names = self.exchange.names() if self.exchange.folder.exists() else []
             if REFUSAL in names:
-                raise self.failure(f"the script cannot be federated: {self.exchange.read(REFUSAL)['reason']}")
+                raise self.refusal(f"the script cannot be federated: {self.exchange.read(REFUSAL)['reason']}")
             replies |= {name: self.exchange.read(name) for name in wanted if name in names and name not in replies}
             if any("left" in reply for reply in replies.values()):
                 raise self.failure(self._why_left(when))

@@ -12,6 +12,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from metisfl.script_command import SAVE_SECONDS, Command
+from metisfl.wire.input_names import InputNames
 from metisfl.wire.tensor_files import mapped
 from metisfl_learner.adapters.common import metric_names
 from metisfl_learner.checks.example_sets.comparison import compare_with_earlier
@@ -63,11 +64,12 @@ class ScriptLearner(Learner):
         atexit.register(self._close)
         self._described = described = self._job.description(Progress())
         if described["protocol"] != PROTOCOL:
-            raise self._job.failure("the script imports another release of metisfl; install that of the learner")
+            raise self._job.refusal("the script imports another release of metisfl; install that of the learner")
         self.train_examples, self.test_examples = described["examples"], described["test_examples"]
         self._examples = self._job.examples()
         self.not_trainable, self.ties = described["not_trainable"], described["ties"]
         self.has_personal_weights = bool(described.get("personal"))
+        self.input_names = InputNames.from_json(described.get("input_names", "{}")).lists
         context.layouts.differ = described.get("has_earlier_layout", False)
         context.layouts.can_mix = described.get("can_mix_layouts", False)
         # Without a model, all_trainable implies plain_mean, in which statistics are treated like other tensors.
@@ -130,7 +132,7 @@ class ScriptLearner(Learner):
             self._job.stop()
         first, *others = self._ask(request, weights, f"in round {task.round}", task.progress)
         if any(other["digest"] != first["digest"] for other in others):
-            raise self._job.failure(
+            raise self._job.refusal(
                 "the ranks of the script have different weights after training, so only a part of the site's examples "
                 "would count; train the model through DistributedDataParallel"
             )
@@ -236,7 +238,9 @@ class ScriptLearner(Learner):
         self._start()
         self._warn_of_restart()
         if self._job.description(progress) | {"ranks": 0} != self._described | {"ranks": 0}:
-            raise self._job.failure("the restarted script has other tensors or examples; start the learner again")
+            raise self._job.refusal(
+                "the restarted script has other tensors, examples or names; start the learner again"
+            )
         earlier, self._examples = self._examples, self._job.examples()
         if earlier and self._examples:
             compare_with_earlier(self._examples, earlier, self.context.warn)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import importlib
-import shutil
 from collections.abc import Sized
+from functools import partial
 from typing import Any
 
 from metisfl_learner.adapters.best_values import BestValues
@@ -14,6 +14,7 @@ from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, refusals
+from metisfl_learner.script.names import GivenNames, ScriptNames
 
 _REFUSED_CALLBACKS = {
     "EarlyStopping": "would end one site alone; set termination.targetMetric or termination.plateau instead",
@@ -22,19 +23,20 @@ _REFUSED_CALLBACKS = {
 }
 
 
-def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any) -> None:
+def add_rounds(trainer: Any, exchange: Exchange, *, keep: bool, send: Any, input_names: GivenNames) -> None:
     """Raises ValueError for a trainer that cannot be federated."""
     with refusals(exchange):
         _check(trainer)
     # Lightning has two packages, each of which only accepts its own callbacks.
     package = type(trainer.fit_loop).__module__.partition(".loops.")[0]
     callback = type("Rounds", (_Rounds, importlib.import_module(package).Callback), {})
-    trainer.callbacks.insert(0, callback(exchange, keep, send))
+    trainer.callbacks.insert(0, callback(exchange, keep, send, ScriptNames(input_names)))
 
 
 class _Rounds:
-    def __init__(self, exchange: Exchange, keep: bool, send: Any) -> None:
+    def __init__(self, exchange: Exchange, keep: bool, send: Any, names: ScriptNames) -> None:
         self._exchange = exchange
+        self._names = names
         self._keep = keep
         self._send = send
         self._ended = False
@@ -56,7 +58,8 @@ class _Rounds:
         objects = [*trainer.optimizers, *schedulers, trainer.precision_plugin, self._position, *generators_of(loader)]
         objects += [each for each in trainer.callbacks if _has_own_state(each)]
         kept = Kept(objects, self._exchange.read_settings()) if self._keep else None
-        self._loop = Loop(self._exchange, (lambda: self._evaluate(trainer)) if count_examples(held_out) else None, kept)
+        evaluate = partial(self._evaluate, trainer) if count_examples(held_out) else None
+        self._loop = Loop(self._exchange, evaluate, kept, self._names)
         self._epochs = self._loop.run(module, self._send, loader, held_out, size, smallest)
         self._advance(trainer)
         if self._position and not self._ended:
@@ -91,9 +94,6 @@ class _Rounds:
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
         if not self._ended:
-            if (states := self._exchange.read_settings().states) and not trainer.should_stop:
-                # The restarted script would otherwise continue at its last epoch again.
-                shutil.rmtree(states, ignore_errors=True)
             with refusals(self._exchange):
                 raise ValueError(
                     f"the Lightning trainer stopped at step {trainer.global_step}, before the federation ended; raise "

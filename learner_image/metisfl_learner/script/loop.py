@@ -39,6 +39,7 @@ from metisfl_learner.script.exchange import (
 )
 from metisfl_learner.script.keeping import Kept
 from metisfl_learner.script.models import Model, complete, model_of, place_of
+from metisfl_learner.script.names import ScriptNames
 
 Evaluate: TypeAlias = Callable[[], Mapping[str, Any] | Evaluation]
 
@@ -121,7 +122,18 @@ class Epoch(int):
 class Loop:
     """Runs in every rank. Ranks wait for files and not in a collective, whose time-out may be shorter than a round."""
 
-    def __init__(self, exchange: Exchange, evaluate: Evaluate | None, kept: Kept | None = None) -> None:
+    def __init__(
+        self,
+        exchange: Exchange,
+        evaluate: Evaluate | None,
+        kept: Kept | None,
+        names: ScriptNames,
+        *,
+        watches_checkpoints: bool = False,
+    ) -> None:
+        """`watches_checkpoints`: False for trainers, which write checkpoints without being asked to."""
+        self._names = names
+        self._watches_checkpoints = watches_checkpoints
         self._exchange = exchange
         self._evaluate = evaluate
         self._settings = exchange.read_settings()
@@ -151,6 +163,8 @@ class Loop:
             size = None if batch_size is None else _count("batch_size", batch_size, least=1)
             self._model = model = model_of(trained, send, not_trainable, self._settings)
             self._join(model, described, {**counts, "batch_size": size, "smallest_batch": smallest_batch or size})
+        if self._watches_checkpoints:
+            model.watch_checkpoints()
         try:
             yield from self._serve(model)
         except FileNotFoundError:
@@ -207,6 +221,7 @@ class Loop:
         names = {"sent": model.sent, "frozen": model.frozen, "not_trainable": model.not_trainable, "ties": model.ties}
         layout = {**names, "has_earlier_layout": model.has_earlier_layout, "can_mix_layouts": model.can_mix_layouts}
         layout["personal"] = model.personal
+        layout["input_names"] = self._names.declared(model, examples).to_json()
         if self._kept is not None:
             self._kept.begin(model, self._rank, ranks)
         keeping = {"keeps": self._kept is not None, "rewinds": self._kept is None or self._kept.rewinds}

@@ -25,6 +25,8 @@ class Model(Protocol):
     personal: Sequence[str]
     not_trainable: Sequence[str]
     ties: Mapping[str, str]
+    labels: Sequence[str]
+    """The names of the classes, if the model has them."""
     sharded: bool
     """Whether each rank has only a part of some tensors."""
     has_earlier_layout: bool
@@ -55,6 +57,9 @@ class Model(Protocol):
     def evaluating(self) -> AbstractContextManager[object]: ...
 
     def begin_training(self) -> None: ...
+
+    def watch_checkpoints(self) -> None:
+        """From now on, warn if the script saves the model after it has trained it in a round."""
 
     def end_training(self) -> tuple[int, str]:
         """The number of optimiser steps, or 0 if it is not known, and a digest that must be equal in all ranks."""
@@ -99,6 +104,7 @@ class Arrays:
     that a mean could change, unless they are in `not_trainable`."""
 
     personal: Sequence[str] = ()
+    labels: Sequence[str] = ()
     sharded = False
     can_mix_layouts = False
 
@@ -162,6 +168,9 @@ class Arrays:
         return nullcontext()
 
     def begin_training(self) -> None:
+        pass
+
+    def watch_checkpoints(self) -> None:
         pass
 
     def end_training(self) -> tuple[int, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Sized
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ from metisfl_learner.script.exchange import Exchange, Settings
 from metisfl_learner.script.hooks import run_early
 from metisfl_learner.script.keeping import Kept, generators_of
 from metisfl_learner.script.loop import Loop, refusals
+from metisfl_learner.script.names import GivenNames, ScriptNames
 
 _NOT_METRICS = ("runtime", "per_second", "preparation_time", "num_tokens")
 _POSITION = "trainer_state.json"
@@ -24,7 +24,16 @@ _POSITION = "trainer_state.json"
 class Rounds(TrainerCallback):
     """Raises ValueError for a trainer that cannot be federated."""
 
-    def __init__(self, trainer: Any, exchange: Exchange, *, keep: bool = True, send: Any = "trainable") -> None:
+    def __init__(
+        self,
+        trainer: Any,
+        exchange: Exchange,
+        *,
+        keep: bool = True,
+        send: Any = "trainable",
+        input_names: GivenNames = None,
+    ) -> None:
+        self._input_names = input_names
         self._trainer = trainer
         self._send = send
         self._exchange = exchange
@@ -49,7 +58,8 @@ class Rounds(TrainerCallback):
             size, smallest = min(size, most), min(smallest, most)
         self._epoch_steps = -(-len(loader) // accumulated)
         kept = _KeptTrainer(trainer, loader, self._settings) if self._keeps else None
-        self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept)
+        names = ScriptNames(self._input_names, _tokenizer(trainer))
+        self._loop = Loop(self._exchange, self._evaluate if held_out else None, kept, names)
         self._epochs = self._loop.run(trainer.model, self._send, train, test, size, smallest)
         self._advance(state, control)
         if kept and self._settings.current_state and state.global_step and self._last_step is not None:
@@ -107,13 +117,11 @@ class Rounds(TrainerCallback):
             return
         self._last_step = state.global_step + (epoch.steps or self._epoch_steps)
         if self._last_step > state.max_steps:
-            if self._keeps:
-                # The restarted script would otherwise continue at the end of its schedule again.
-                shutil.rmtree(self._settings.states, ignore_errors=True)
             with refusals(self._exchange):
                 raise ValueError(
                     f"round {epoch.number} would end at step {self._last_step}, and the Trainer ends at step "
-                    f"{state.max_steps}; set its max_steps to termination.maxRounds × training.steps or more"
+                    f"{state.max_steps}; raise its num_train_epochs or max_steps, so that all rounds fit, including "
+                    "cancelled ones"
                 )
 
     def _evaluate(self) -> dict[str, float]:
@@ -155,6 +163,13 @@ def _as_read(dataset: Any, args: Any) -> Any:
     if isinstance(dataset, dict) and all(isinstance(name, str) for name in dataset):
         return {name: _as_read(part, args) for name, part in dataset.items()}
     return DataLoader(dataset, num_workers=min(1, args.dataloader_num_workers))
+
+
+def _tokenizer(trainer: Any) -> Any:
+    """The Trainer's own, that of its processor, or that of its collator; None if there is none."""
+    processor = getattr(trainer, "processing_class", None)
+    candidates = (processor, getattr(processor, "tokenizer", None), getattr(trainer.data_collator, "tokenizer", None))
+    return next((each for each in candidates if hasattr(each, "get_vocab")), None)
 
 
 def _resume(trainer: Any, folder: Path) -> None:

@@ -48,6 +48,7 @@ from metisfl_learner.learner import (
     Weights,
 )
 from metisfl_learner.private_training import PrivateTraining
+from metisfl_learner.script.job import ScriptRefusedError
 from metisfl_learner.state.checkpoints import Checkpoints
 from metisfl_learner.state.seeds import seed_task
 from metisfl_learner.tables.access import TableAccess
@@ -493,6 +494,8 @@ def _call(source: str, call: Callable[[], T], learner: Learner | None = None) ->
         return call()
     except (TaskCancelled, LearnerError):
         raise
+    except ScriptRefusedError as error:
+        raise LearnerError(str(error)) from error
     except BaseException as error:
         advise(error, learner)
         raise RaisedError(f"{source} raised {explain(error)}") from error

@@ -7,6 +7,7 @@ keeps the task's masks, and does not count against the limits of a policy.
 from __future__ import annotations
 
 import gc
+import traceback
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -14,6 +15,7 @@ import xxhash
 
 from metisfl.wire.layout import Buffer
 from metisfl.wire.rpc import AGGREGATOR
+from metisfl_learner.exits import ConfidentialError
 from metisfl_learner.learner import Progress
 from metisfl_learner.tasks.execution import PreparedLearner
 from metisfl_learner.user_code.checks import RaisedError
@@ -21,10 +23,17 @@ from metisfl_learner.user_code.checks import RaisedError
 T = TypeVar("T")
 
 
-def with_second_attempt(work: Callable[[], T], prepared: PreparedLearner, model: Buffer, progress: Progress) -> T:
+def with_second_attempt(
+    work: Callable[[], T],
+    prepared: PreparedLearner,
+    model: Buffer,
+    progress: Progress,
+    preceding: Callable[[], object] | None = None,
+) -> T:
     """Call `work`, which trains or evaluates `model`, and call it again if it raises RaisedError.
 
-    It must not be used for work that spends a privacy budget.
+    `preceding` repeats what the task did before `work`, because the second attempt may rely on its effects. This
+    function must not be used for work that spends a privacy budget.
     """
     if prepared.learner.framework == AGGREGATOR:
         # The group's learners have had their own attempts, and a second masked sum could reveal one of their updates.
@@ -33,13 +42,31 @@ def with_second_attempt(work: Callable[[], T], prepared: PreparedLearner, model:
     try:
         return work()
     except RaisedError as error:
+        if progress.cancelled or _is_refusal(error.origin):
+            raise
         # A framework can train in the memory that it is given. The model to start from is then gone.
-        if progress.cancelled or xxhash.xxh3_64_intdigest(model.data) != checksum:
+        if xxhash.xxh3_64_intdigest(model.data) != checksum:
             raise
         context.logger.warning("the learner's code gets one more attempt: %s", error, exc_info=error.__cause__)
+        cause = error.origin.shared if isinstance(error.origin, ConfidentialError) else ""
     gc.collect()  # The frames of the exception may hold most of a GPU's memory.
     context.timeline.repeat()
     progress.fraction = 0.0
+    if preceding is not None:
+        preceding()
     result = work()
-    context.warn("TaskRepeated", "its code crashed, and succeeded in a second attempt; the learner's log has the error")
+    if cause:
+        context.warn("TaskRepeated", f"a task succeeded in a second attempt; in the first, {cause}")
+    else:
+        context.warn(
+            "TaskRepeated", "its code crashed, and succeeded in a second attempt; the learner's log has the error"
+        )
     return result
+
+
+def _is_refusal(error: BaseException) -> bool:
+    """Whether an adapter has rejected the user's model or data, which it would do again."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    if not frames or not isinstance(error, ValueError | TypeError):
+        return False
+    return str(frames[-1].f_globals.get("__name__")).startswith("metisfl_learner.adapters.")

@@ -140,7 +140,9 @@ class TaskSteps:
             raise TaskCancelled
         if paid is None:
             fit = partial(self._fit_and_count_rows, received, allocate)
-            trained, usage = with_second_attempt(fit, prepared, received.model, progress)
+            # A learner may load the weights only in `evaluate_before_training`. The repeated metrics are not sent.
+            evaluate = partial(execution.evaluate, prepared, task, received.model, progress) if task.evaluate else None
+            trained, usage = with_second_attempt(fit, prepared, received.model, progress, evaluate)
         else:
             # The charge covers one attempt. Its samples are secret, so their rows are not counted.
             trained = execution.fit(prepared, task, received, progress, privacy=paid.privacy, allocate=allocate)

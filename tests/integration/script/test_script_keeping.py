@@ -11,7 +11,7 @@ from safetensors.numpy import save_file
 
 from metisfl.proto.v1 import controller_pb2 as pb
 from metisfl_learner import script
-from metisfl_learner.script.job import ScriptError
+from metisfl_learner.script.job import ScriptError, ScriptRefusedError
 from metisfl_learner.script.learner import ScriptLearner
 from tests.conformance.rounds import context, received
 from tests.integration.script.crashes import Crash
@@ -163,17 +163,18 @@ def test_a_trainer_that_evaluates_for_its_schedule_and_has_a_later_callback(tmp_
     torch.testing.assert_close(*results, atol=0, rtol=0)
 
 
-def test_a_trainer_whose_schedule_is_used_up_begins_anew(tmp_path):
+def test_a_trainer_whose_schedule_is_used_up_is_refused_and_continues_with_a_longer_one(tmp_path):
     pytest.importorskip("transformers")
-    folders = (tmp_path / name for name in "ab")
     with scripts() as start:
-        learner = start(context(tmp_path), lambda: with_trainer([], Crash(), next(folders), max_steps=4))
+        learner = start(context(tmp_path), lambda: with_trainer([], Crash(), tmp_path / "a", max_steps=4))
         weights = received(learner.initial_weights())
         learner.train(weights, task(1, steps=3))
-        with pytest.raises(ScriptError, match="would end at step 6"):
+        with pytest.raises(ScriptRefusedError, match=r"would end at step 6.*raise its num_train_epochs or max_steps"):
             learner.train(weights, task(2, steps=3))
+        learner = start(context(tmp_path), lambda: with_trainer([], Crash(), tmp_path / "b", max_steps=6))
         assert learner.train(weights, task(2, steps=3)).batches == 3
-    assert "ScriptRestarted" in learner.context.warnings.messages
+        with pytest.raises(ScriptRefusedError, match="would end at step 9"):
+            learner.train(weights, task(3, steps=3))
 
 
 def with_lightning(results, crash, max_epochs=3, callbacks=(), hooks=None, loader=None, **settings):
@@ -309,8 +310,9 @@ def test_a_lightning_trainer_that_ends_early_is_refused(tmp_path):
             learner.train(received(learner.initial_weights()), task(1, epochs=2))
         weights = received(learner.initial_weights())
         learner.train(weights, task(1))
-        with pytest.raises(ScriptError, match="raise its max_epochs"):
+        with pytest.raises(ScriptRefusedError, match="raise its max_epochs"):
             learner.train(weights, task(2))
+        learner = start(context(tmp_path), lambda: with_lightning([], Crash(), 2))
         assert learner.train(weights, task(2)).batches == 3
 
 

@@ -22,6 +22,7 @@ from metisfl_learner.script.exchange import Exchange
 from metisfl_learner.script.job import ScriptError
 from metisfl_learner.script.learner import DEFAULT_BATCH_SIZE, DEFAULT_LEARNING_RATE
 from metisfl_learner.script.loop import Loop
+from metisfl_learner.script.names import ScriptNames
 from tests.integration.script.started_scripts import (
     SCRIPT,
     ZEROS,
@@ -51,7 +52,7 @@ def test_a_script_says_that_its_learner_has_ended_and_removed_the_exchange(tmp_p
     monkeypatch.setattr("metisfl_learner.script.loop._end_with_learner", lambda _: None)
     monkeypatch.setattr("metisfl_learner.script.loop.polls", lambda: [shutil.rmtree(folder)])
     with pytest.raises(SystemExit, match="exchange does not exist: the learner has ended"):
-        next(Loop(Exchange(folder), None).run(dict(ZEROS), "trainable", 10, 0, None))
+        next(Loop(Exchange(folder), None, None, ScriptNames()).run(dict(ZEROS), "trainable", 10, 0, None))
 
 
 def test_epochs_rows_and_settings_of_a_round(start, tmp_path):

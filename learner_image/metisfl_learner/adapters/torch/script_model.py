@@ -12,8 +12,10 @@ from torch import nn
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 from metisfl.wire.layout import TensorSpec
+from metisfl_learner.adapters.pretrained_names import label_names
 from metisfl_learner.adapters.stepped import trained_by, warn_of_unsent
 from metisfl_learner.adapters.torch.generators import DeviceGenerator, accelerators_of
+from metisfl_learner.adapters.torch.saving import observe_saving
 from metisfl_learner.adapters.torch.tensors import quantized, shards
 from metisfl_learner.adapters.torch.tensors import weights as state
 from metisfl_learner.adapters.torch.tensors.checksums import changed, checksums
@@ -61,6 +63,7 @@ class ScriptModule:
         self.personal: Sequence[str] = [names.of(name) for name in found.personal]
         self.not_trainable: Sequence[str] = [names.of(name) for name in found.not_trainable]
         self.ties: Mapping[str, str] = {names.of(name): names.of(first) for name, first in found.ties.items()}
+        self.labels: Sequence[str] = label_names(module)
         self.sharded = bool(self._sharded_tensors())
         self.warnings: dict[str, str] = {}
         warn_of_missing_parameters(module, self.warnings.setdefault)
@@ -70,6 +73,7 @@ class ScriptModule:
         self._before: dict[str, int] = {}
         self._steps: Counter[Any] = Counter()
         self._hook: Any = None
+        """It counts the optimisers' steps during a round, and is None between rounds."""
 
     def specs(self, names: Collection[str]) -> list[TensorSpec]:
         return [
@@ -128,8 +132,12 @@ class ScriptModule:
         self._steps.clear()
         self._hook = register_optimizer_step_post_hook(lambda optimizer, *_: self._steps.update([optimizer]))
 
+    def watch_checkpoints(self) -> None:
+        observe_saving(self._note_saved)
+
     def end_training(self) -> tuple[int, str]:
         self._hook.remove()
+        self._hook = None
         shards.reshard(self._module)
         shards.require_loadable(self._module)
         if shards.has_stale_shard(self._module):
@@ -160,6 +168,16 @@ class ScriptModule:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             return torch.distributed.get_rank(), torch.distributed.get_world_size()
         return None
+
+    def _note_saved(self, address: int) -> None:
+        if self._hook is None or not self._steps or "MetricOfLocalModel" in self.warnings:
+            return
+        plain = (each for each in self._trained().values() if type(each) is nn.Parameter and each.numel())
+        if any(parameter.untyped_storage().data_ptr() == address for parameter in plain):
+            self.warnings["MetricOfLocalModel"] = (
+                "the script saves a checkpoint inside its loop, where the model is this site's own, before averaging; "
+                "save the global model after the loop or in the function `evaluate`, or set evaluation.best"
+            )
 
     def _state(self, names: Collection[str]) -> dict[str, Any]:
         own = self._names.sent(self._module.state_dict())

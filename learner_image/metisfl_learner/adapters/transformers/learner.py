@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.data import Dataset
 
+from metisfl_learner.adapters.pretrained_names import label_names, vocabulary
 from metisfl_learner.adapters.torch import TorchLearner, pooling
 from metisfl_learner.adapters.torch.classification import binary_accuracy, label_accuracy
 from metisfl_learner.adapters.torch.labels import IGNORED
@@ -76,9 +77,9 @@ class TransformersLearner(TorchLearner):
         collator = options.pop("collate", collator) or _default_collator(base, context)
         collate = without_unused_columns(collator, self._columns)
         super().__init__(context, model, train, test, collate=collate, **{**defaults, **options})
-        self._declare_names("classes", _label_names(base.config))
+        self._declare_names("classes", label_names(base))
         self._tokenizer: Any = tokenizer or getattr(collator, "tokenizer", None)
-        self._declare_names("vocabulary", _tokens(self._tokenizer))
+        self._declare_names("vocabulary", vocabulary(self._tokenizer))
 
     def export_model(self, weights: Weights, folder: Path, *, merge: bool = False) -> None:
         super().export_model(weights, folder, merge=merge)
@@ -132,15 +133,3 @@ def _default_collator(model: Any, context: LearnerContext) -> Collator:
         limit = getattr(model.config, "max_position_embeddings", None)
         return partial(padded_alone, pad_token=pad_token or 0, limit=limit)
     return partial(padded, pad_token=pad_token or 0)
-
-
-def _label_names(config: Any) -> list[str]:
-    """Empty if they are Transformers' defaults, which say nothing about the classes."""
-    labels = sorted((getattr(config, "id2label", None) or {}).items())
-    return [] if all(name == f"LABEL_{index}" for index, name in labels) else [str(name) for _, name in labels]
-
-
-def _tokens(tokenizer: Any) -> list[str]:
-    """The vocabulary in the order of its ids."""
-    ids = tokenizer.get_vocab() if hasattr(tokenizer, "get_vocab") else {}
-    return sorted(ids, key=lambda token: (ids[token], token))

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 
 from metisfl.proto.v1 import controller_pb2 as pb
-from metisfl_learner import Learner, TrainingResult
+from metisfl_learner import Evaluation, Learner, TrainingResult
+from metisfl_learner.adapters.buffers import buffers
 from metisfl_learner.learner import TaskCancelled
 from metisfl_learner.tasks.execution import prepare
 from metisfl_learner.tasks.failures import failure_of
@@ -42,6 +43,45 @@ def test_a_task_that_was_cancelled_during_its_charge_is_not_trained(steps):
     steps.progress.cancel()
     with pytest.raises(TaskCancelled):
         steps.train(received, None)
+    assert steps.prepared.learner.trainings == 1
+
+
+class LoadingOnce(Counting):
+    """It loads the weights when it evaluates them, and crashes after 7 of the 20 steps of its first training."""
+
+    test_examples = 1
+
+    def evaluate(self, weights):
+        self.w = weights["w"].copy()
+        return Evaluation(1, {"loss": 1.0})
+
+    def train(self, weights, task):
+        self.trainings += 1
+        for step in range(20):
+            if (self.trainings, step) == (1, 7):
+                raise ValueError("a file is damaged")
+            self.w += 1
+        return TrainingResult({"w": self.w}, examples=4)
+
+
+def test_a_second_attempt_starts_from_the_weights_of_the_task(make_context):
+    task = pb.Task(kind=TASK.kind, round=4, training=TASK.training, evaluate=True)
+    steps = local_steps(task, prepare("mine:LoadingOnce", LoadingOnce, make_context()))
+    received = ReceivedModel(steps.initialise().content.buffers[0])
+    steps.evaluate(received.model)
+    assert steps.prepared.weights(steps.fit(received, None).model)["w"].tolist() == [20, 20]
+    assert "TaskRepeated" in steps.prepared.context.warnings.messages
+
+
+def test_what_an_adapter_has_refused_gets_no_second_attempt(make_context):
+    class Refused(Counting):
+        def train(self, weights, task):
+            self.trainings += 1
+            buffers(weights, ["unknown"])
+
+    steps = local_steps(TASK, prepare("mine:Refused", Refused, make_context()))
+    with pytest.raises(RaisedError, match="not_trainable has 'unknown'"):
+        steps.train(ReceivedModel(steps.initialise().content.buffers[0]), None)
     assert steps.prepared.learner.trainings == 1
 
 
