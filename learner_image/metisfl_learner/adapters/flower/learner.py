@@ -111,7 +111,7 @@ class FlowerLearner(Learner):
         return self._weights
 
     def personal_weights(self) -> Weights:
-        arrays = {}
+        arrays: dict[str, Any] = {}
         for record_name, record in self._kept.load().array_records.items():
             arrays |= {f"{record_name}.{name}": array.numpy() for name, array in record.items()}
         return {name: array for name, array in arrays.items() if array.dtype.name in DTYPES}
