@@ -28,7 +28,8 @@ class WarningReason(StrEnum):
     """A learner could not train, for example because its code raised an exception or its weights became NaN."""
     TASK_REPEATED = "TaskRepeated"
     """A learner's code or script crashed, and succeeded in a second attempt at the same task. A task gets no second
-    attempt if it spends a privacy budget, returns NaN, or has overwritten the weights that it was given."""
+    attempt if it spends a privacy budget, was refused by an adapter, returns NaN, or has overwritten the weights that
+    it was given."""
     EXAMPLES_LEFT_OUT = "ExamplesLeftOut"
     """The final version lacks some learners, whatever the cause. The message gives their share of all training
     examples. With protocol Asynchronous or rule FedRec, a learner counts as missing once it has been silent for five of
@@ -105,7 +106,8 @@ class WarningReason(StrEnum):
     """Learners have joined with other code than the coordinator or other learners. Set learner.sameCode to refuse
     such learners."""
     MODEL_NOT_RECEIVED = "ModelNotReceived"
-    """Sites have asked for the final model with `metisfl join --output`, and have not stored it."""
+    """Sites have asked for the final model with `metisfl join --output`, or need it for a script or for personal
+    layers, and have not stored it."""
     INACTIVE_TIME_COUNTED = "InactiveTimeCounted"
     """termination.maxDurationSeconds ended the run, but the run was suspended or down for at least a tenth of that
     time. Such periods count towards the limit."""
@@ -286,7 +288,8 @@ class WarningReason(StrEnum):
     neither sent to the controller nor kept as personal layers."""
     METRIC_OF_LOCAL_MODEL = "MetricOfLocalModel"
     """Lightning: a module logs the best value of a metric so far. That value was reached by the site's locally trained
-    model, not by any version of the global model."""
+    model, not by any version of the global model. Scripts: `torch.save` writes the locally trained model inside the
+    loop."""
 
     # Learners: scripts
 
